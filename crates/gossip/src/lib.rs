@@ -25,10 +25,10 @@ pub use dynamokv_gossip_core::{
 // The parts of a message, and of the view that a node has of its cluster.
 #[doc(no_inline)]
 pub use dynamokv_gossip_core::{
-    Ack, ClockCheck, ClusterTime, Contact, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION,
-    FactsDigest, FactsPart, FactsState, Header, Heartbeat, HeartbeatBlock, HeartbeatBucket,
-    IndirectAck, KEY_FEATURES, KEY_STOPPING, KeySpan, KnownNode, News, Outgoing, PingRequest, Seen,
-    Snapshot, Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,
+    Ack, ClockCheck, ClusterTime, Contact, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, Header,
+    Heartbeat, HeartbeatBlock, HeartbeatBucket, IndirectAck, KEY_FEATURES, KEY_STOPPING, KeySpan,
+    KnownNode, News, Outgoing, PingRequest, RingStateDigest, RingStatePart, RingStateProgress,
+    Seen, Snapshot, Syn, SynAck, TEXT_BYTES_MAX, VALUE_BYTES_MAX, Versioned,
 };
 
 #[doc(hidden)]

@@ -14,10 +14,10 @@ mod plan;
 
 pub use driver::{ChangeConfig, ChangeDriver, Departure, Founding, MemberState};
 pub use dynamokv_gossip_core::{
-    Candidate, Change, ChangeId, ChangePlanner, ChangeProgress, ChangeView, ClusterFacts,
-    KEY_CHANGE, KEY_CHANGE_FINGERPRINT, KEY_LEARNER, KEY_REMOVE, KEY_REPLACES, Member,
-    MembershipRequest, PartitionRing, PendingRequest, Placement, ReadRing, RingError, RingMembers,
-    RingRules, Stage, StageMark, StageRefusal, Status, WaitReason, WriteRings, Zone, format_ids,
+    Candidate, Change, ChangeId, ChangePlanner, ChangeProgress, ChangeView, KEY_CHANGE,
+    KEY_CHANGE_FINGERPRINT, KEY_LEARNER, KEY_REMOVE, KEY_REPLACES, Member, MembershipRequest,
+    PartitionRing, PendingRequest, Placement, ReadRing, RingError, RingMembers, RingRules,
+    RingState, Stage, StageMark, StageRefusal, Status, WaitReason, WriteRings, Zone, format_ids,
     parse_ids,
 };
 pub use error::ChangeError;

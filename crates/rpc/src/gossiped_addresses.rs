@@ -14,7 +14,9 @@ impl AddressBook for GossipHandle {
 
     fn envelope(&self, to: Option<NodeId>) -> Option<Envelope> {
         let envelope = self.with(|gossip| Envelope {
-            cluster: gossip.facts().map_or(0, |facts| facts.cluster_id),
+            cluster: gossip
+                .ring_state()
+                .map_or(0, |ring_state| ring_state.cluster_id),
             from: gossip.id(),
             generation: gossip.local().generation,
             to,

@@ -363,7 +363,7 @@ impl World {
         let parts = self.parts(place)?;
         parts.gossip().with(|gossip| {
             let step = Step {
-                facts: gossip.facts()?.clone(),
+                ring_state: gossip.ring_state()?.clone(),
                 mark: gossip.local().stage_mark(),
                 excused: gossip.change_view().excused,
                 is_chosen: gossip.is_chosen(),

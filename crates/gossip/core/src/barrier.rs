@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use dynamokv_ring::{NodeId, Placement};
 
-use crate::{Change, ChangeView, ClusterFacts, RingMembers, Stage};
+use crate::{Change, ChangeView, RingMembers, RingState, Stage};
 
 type Nodes = BTreeSet<NodeId>;
 
@@ -30,7 +30,7 @@ type Nodes = BTreeSet<NodeId>;
 pub(crate) struct Barrier {
     pub(crate) change: Change,
     current: RingMembers,
-    /// See [`ClusterFacts::needed`].
+    /// See [`RingState::needed`].
     needed: Nodes,
     moves: BTreeSet<Move>,
 }
@@ -57,18 +57,18 @@ pub(crate) struct Attendance {
 
 impl Barrier {
     /// Returns the barrier of the open change, if the facts are valid and have one. O(partitions).
-    pub(crate) fn of(facts: &ClusterFacts) -> Option<Self> {
-        let current = facts.current_ring().ok()?;
-        let next = facts.next_ring().ok()??;
+    pub(crate) fn of(ring_state: &RingState) -> Option<Self> {
+        let current = ring_state.current_ring().ok()?;
+        let next = ring_state.next_ring().ok()??;
         let moves = current.partition_ids().map(|id| Move {
             old: current.owners_of(id).iter().copied().collect(),
             new: next.owners_of(id).iter().copied().collect(),
         });
 
         Some(Self {
-            change: facts.open.clone()?,
-            current: facts.current.clone(),
-            needed: facts.needed(),
+            change: ring_state.open.clone()?,
+            current: ring_state.current.clone(),
+            needed: ring_state.needed(),
             moves: moves.filter(|owners| owners.old != owners.new).collect(),
         })
     }

@@ -13,7 +13,7 @@ use std::fmt;
 
 use dynamokv_ring::{Member, NodeId};
 
-use crate::{Change, ChangeId, ClusterFacts, RingMembers, Status};
+use crate::{Change, ChangeId, RingMembers, RingState, Status};
 
 /// A node as the proposer of a change sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct Candidate {
 /// grants all requests that can be granted. It adds the live nodes that want to join, drops the
 /// live ones that leave, removes those whose removal an operator requested, and applies new weights
 /// and zones of the others. It never leads to an empty ring. Two nodes that disagree about which
-/// nodes are live may both propose; [`ClusterFacts`] decides between them.
+/// nodes are live may both propose; [`RingState`] decides between them.
 ///
 /// Removals that would not leave a [majority](RingMembers::keeps_majority_without) of the current
 /// members wait, so the two sides of a network partition never remove each other. All requested
@@ -43,7 +43,7 @@ pub struct Candidate {
 #[derive(Clone, Copy, Debug)]
 pub struct ChangePlanner<'a> {
     /// The cluster facts.
-    pub facts: &'a ClusterFacts,
+    pub ring_state: &'a RingState,
     /// Every known node, once.
     pub candidates: &'a [Candidate],
     /// The nodes whose removal an operator requested.
@@ -87,8 +87,8 @@ impl ChangePlanner<'_> {
 
     /// As [`change`](Self::change), while the removals of `held` wait.
     pub(crate) fn change_keeping(&self, me: NodeId, held: &BTreeSet<NodeId>) -> Option<Change> {
-        let current = &self.facts.current;
-        if self.facts.open.is_some() || self.proposer() != Some(me) {
+        let current = &self.ring_state.current;
+        if self.ring_state.open.is_some() || self.proposer() != Some(me) {
             return None;
         }
 
@@ -147,7 +147,7 @@ impl ChangePlanner<'_> {
             _ => None,
         };
         let due = |dead: &NodeId| {
-            self.facts.in_a_ring(*dead)
+            self.ring_state.in_a_ring(*dead)
                 && !self.is_live(*dead)
                 && !self.remove.contains(dead)
                 && self.minority_without(*dead).is_none()
@@ -188,7 +188,7 @@ impl ChangePlanner<'_> {
     pub fn proposer(&self) -> Option<NodeId> {
         let able = |candidate: &&Candidate| {
             let id = candidate.member.id;
-            candidate.live && self.facts.current.contains(id) && !self.remove.contains(&id)
+            candidate.live && self.ring_state.current.contains(id) && !self.remove.contains(&id)
         };
         let able = self.candidates.iter().filter(able);
         able.map(|candidate| candidate.member.id).min()
@@ -239,7 +239,7 @@ impl ChangePlanner<'_> {
             if !granted && self.is_live(dead) {
                 return Some(WaitReason::StillLive(dead));
             }
-            if !granted && !self.facts.in_a_ring(dead) {
+            if !granted && !self.ring_state.in_a_ring(dead) {
                 return Some(WaitReason::Unknown(dead));
             }
             if !granted && minority.is_none() {
@@ -253,7 +253,7 @@ impl ChangePlanner<'_> {
         if !candidate.live && request != MembershipRequest::Remove {
             return Some(WaitReason::Down);
         }
-        if let Some(open) = self.facts.open_id() {
+        if let Some(open) = self.ring_state.open_id() {
             return Some(WaitReason::Change(open));
         }
         (request == MembershipRequest::Leave && !self.leaves_members())
@@ -282,30 +282,30 @@ impl ChangePlanner<'_> {
             request.is_some_and(|request| self.wait_reason(candidate, request).is_none())
         };
 
-        self.facts.current.ids().any(stays) || self.candidates.iter().any(comes)
+        self.ring_state.current.ids().any(stays) || self.candidates.iter().any(comes)
     }
 
     /// Returns what a request without an obstacle waits for: the open change, or the next proposal.
     fn turn(&self) -> Option<WaitReason> {
-        let open = self.facts.open_id().map(WaitReason::Change);
+        let open = self.ring_state.open_id().map(WaitReason::Change);
         open.or_else(|| self.proposer().map(WaitReason::Proposal))
     }
 
     /// Returns the members after the open change, or the current ones if none is open.
     fn goal(&self) -> &RingMembers {
-        let open = self.facts.open.as_ref();
-        open.map_or(&self.facts.current, |open| &open.target)
+        let open = self.ring_state.open.as_ref();
+        open.map_or(&self.ring_state.current, |open| &open.target)
     }
 
     /// See [`removable`].
     fn removable(&self) -> BTreeSet<NodeId> {
-        removable(&self.facts.current, self.remove, self.left)
+        removable(&self.ring_state.current, self.remove, self.left)
     }
 
     /// Returns that the removal of a node waits for a majority, if too few members would remain
     /// without it and all others whose removal was requested.
     fn minority_without(&self, id: NodeId) -> Option<WaitReason> {
-        let current = &self.facts.current;
+        let current = &self.ring_state.current;
         let mut removed = self.remove.clone();
         removed.insert(id);
         let waits = !removable(current, &removed, self.left).contains(&id);

@@ -12,7 +12,7 @@ use std::fmt;
 
 use dynamokv_ring::{NodeId, ReadRing, WriteRings};
 
-use crate::{Change, ChangeId, ClusterFacts, Error, Result, Stage, StageMark, Status};
+use crate::{Change, ChangeId, Error, Result, RingState, Stage, StageMark, Status};
 
 /// How far the other nodes are, as far as this one knows.
 /// [`Gossip::change_view`](crate::Gossip::change_view) returns it.
@@ -31,7 +31,7 @@ pub struct ChangeView {
 /// The program repeats these steps: ask for the [next step](Self::next_step), do the duty of the
 /// stage (see the table at [`Stage`]), make the mark durable, report it as
 /// [entered](Self::entered), and gossip it. The duty of `Finished` is to
-/// [finish](ClusterFacts::finish) the change.
+/// [finish](RingState::finish) the change.
 ///
 /// ```
 /// # use dynamokv_gossip_core::*;
@@ -61,28 +61,28 @@ impl ChangeProgress {
 
     /// Returns the stage of the open change that this node is at; `None` if no change is open or it
     /// was not announced yet.
-    pub fn stage(&self, facts: &ClusterFacts) -> Option<Stage> {
-        self.mark?.stage_of(facts.open_id()?)
+    pub fn stage(&self, ring_state: &RingState) -> Option<Stage> {
+        self.mark?.stage_of(ring_state.open_id()?)
     }
 
     /// Returns the rings that writes go to now.
-    pub fn writes_to(&self, facts: &ClusterFacts) -> WriteRings {
-        Stage::writes_to(self.stage(facts))
+    pub fn writes_to(&self, ring_state: &RingState) -> WriteRings {
+        Stage::writes_to(self.stage(ring_state))
     }
 
     /// Returns the ring that reads use now.
-    pub fn reads_from(&self, facts: &ClusterFacts) -> ReadRing {
-        Stage::reads_from(self.stage(facts))
+    pub fn reads_from(&self, ring_state: &RingState) -> ReadRing {
+        Stage::reads_from(self.stage(ring_state))
     }
 
     /// Returns the mark to enter next, or `None` if there is nothing to do or other nodes are not
     /// far enough. O(members).
-    pub fn next_step(&self, facts: &ClusterFacts, view: &ChangeView) -> Option<StageMark> {
+    pub fn next_step(&self, ring_state: &RingState, view: &ChangeView) -> Option<StageMark> {
         let step = StageMark {
-            stage: Stage::after(self.stage(facts))?,
-            change: facts.open_id()?,
+            stage: Stage::after(self.stage(ring_state))?,
+            change: ring_state.open_id()?,
         };
-        self.admit(step, facts, view).is_ok().then_some(step)
+        self.admit(step, ring_state, view).is_ok().then_some(step)
     }
 
     /// Checks that a stage may be entered now. Call it before starting the duty. O(members).
@@ -90,19 +90,19 @@ impl ChangeProgress {
     /// # Errors
     /// [`Error::ChangeNotOpen`] if the change is not the open one, [`Error::IllegalStage`] with the
     /// reason.
-    pub fn admit(&self, step: StageMark, facts: &ClusterFacts, view: &ChangeView) -> Result<()> {
+    pub fn admit(&self, step: StageMark, ring_state: &RingState, view: &ChangeView) -> Result<()> {
         let StageMark { change, stage } = step;
-        if facts.open_id() != Some(change) {
+        if ring_state.open_id() != Some(change) {
             return Err(Error::ChangeNotOpen { change });
         }
 
-        let at = self.stage(facts);
-        let why = if !self.takes_part(facts) {
+        let at = self.stage(ring_state);
+        let why = if !self.takes_part(ring_state) {
             StageRefusal::Outsider
         } else if Stage::after(at) != Some(stage) {
             StageRefusal::OutOfTurn { at }
         } else {
-            let nodes = self.waits_for(facts, view, stage);
+            let nodes = self.waits_for(ring_state, view, stage);
             if nodes.is_empty() {
                 return Ok(());
             }
@@ -116,10 +116,12 @@ impl ChangeProgress {
     /// at once, since the normal rules do not apply then. The results of its duties may be lost
     /// too, so partitions that the node gains must not count before they are streamed again.
     /// O(members).
-    pub fn lost_stage(&self, facts: &ClusterFacts, view: &ChangeView) -> Option<StageMark> {
-        let change = facts.open_id().filter(|_| self.takes_part(facts))?;
-        let stage = self.furthest_other(facts, view)?.before()?;
-        (Some(stage) > self.stage(facts)).then_some(StageMark { change, stage })
+    pub fn lost_stage(&self, ring_state: &RingState, view: &ChangeView) -> Option<StageMark> {
+        let change = ring_state
+            .open_id()
+            .filter(|_| self.takes_part(ring_state))?;
+        let stage = self.furthest_other(ring_state, view)?.before()?;
+        (Some(stage) > self.stage(ring_state)).then_some(StageMark { change, stage })
     }
 
     /// Continues at that stage.
@@ -129,10 +131,10 @@ impl ChangeProgress {
 
     /// Returns the nodes that are not far enough for this node to continue, to be shown to the
     /// operator of a blocked change.
-    pub fn blocked_by(&self, facts: &ClusterFacts, view: &ChangeView) -> Vec<NodeId> {
-        match Stage::after(self.stage(facts)) {
-            Some(stage) if facts.open.is_some() && self.takes_part(facts) => {
-                self.waits_for(facts, view, stage)
+    pub fn blocked_by(&self, ring_state: &RingState, view: &ChangeView) -> Vec<NodeId> {
+        match Stage::after(self.stage(ring_state)) {
+            Some(stage) if ring_state.open.is_some() && self.takes_part(ring_state) => {
+                self.waits_for(ring_state, view, stage)
             }
             _ => Vec::new(),
         }
@@ -146,10 +148,10 @@ impl ChangeProgress {
     pub fn entered(
         &mut self,
         step: StageMark,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         view: &ChangeView,
     ) -> Result<()> {
-        self.admit(step, facts, view)?;
+        self.admit(step, ring_state, view)?;
         self.mark = Some(step);
         Ok(())
     }
@@ -159,16 +161,16 @@ impl ChangeProgress {
     /// and `Removing` if it was dropped without its wish.
     pub fn status_due(
         &self,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         status: Status,
         has_handed_over: bool,
     ) -> Option<Status> {
-        let in_a_ring = facts.in_a_ring(self.me);
+        let in_a_ring = ring_state.in_a_ring(self.me);
         match status {
-            _ if status.wants_in() && facts.current.contains(self.me) => Some(Status::Up),
+            _ if status.wants_in() && ring_state.current.contains(self.me) => Some(Status::Up),
             Status::Leaving if !in_a_ring && has_handed_over => Some(Status::Left),
             // A change that only goes forward may grant a leave that was withdrawn meanwhile.
-            Status::Up if self.is_let_go(facts) => Some(Status::Leaving),
+            Status::Up if self.is_let_go(ring_state) => Some(Status::Leaving),
             Status::Up if !in_a_ring => Some(Status::Removing),
             _ => None,
         }
@@ -176,30 +178,30 @@ impl ChangeProgress {
 
     /// Returns whether the open change takes this node out of the ring, and can no longer be
     /// aborted.
-    pub fn is_let_go(&self, facts: &ClusterFacts) -> bool {
+    pub fn is_let_go(&self, ring_state: &RingState) -> bool {
         let goes = |open: &Change| !open.target.contains(self.me);
-        self.stage(facts) >= Some(Stage::ReadNew) && facts.open.as_ref().is_some_and(goes)
+        self.stage(ring_state) >= Some(Stage::ReadNew) && ring_state.open.as_ref().is_some_and(goes)
     }
 
-    fn takes_part(&self, facts: &ClusterFacts) -> bool {
-        facts.needed().contains(&self.me)
+    fn takes_part(&self, ring_state: &RingState) -> bool {
+        ring_state.needed().contains(&self.me)
     }
 
     /// Returns the nodes that must reach the stage before `stage`, and have not yet.
-    fn waits_for(&self, facts: &ClusterFacts, view: &ChangeView, stage: Stage) -> Vec<NodeId> {
-        let Some(change) = facts.open_id() else {
+    fn waits_for(&self, ring_state: &RingState, view: &ChangeView, stage: Stage) -> Vec<NodeId> {
+        let Some(change) = ring_state.open_id() else {
             return Vec::new();
         };
 
-        let mut needed = facts.needed();
-        let member = facts.current.contains(self.me);
+        let mut needed = ring_state.needed();
+        let member = ring_state.current.contains(self.me);
         let before = match stage.before() {
             Some(before) => before,
             None if member => return Vec::new(),
             // A joining node waits until the members have announced the change, since only they
             // decide between competing changes.
             None => {
-                needed.retain(|id| facts.current.contains(*id));
+                needed.retain(|id| ring_state.current.contains(*id));
                 Stage::Announced
             }
         };
@@ -207,7 +209,7 @@ impl ChangeProgress {
         // If another node has entered this stage, it saw all needed nodes at the stage before. A
         // node that seems to be behind has lost its state or is excused, and waiting for it could
         // block the change.
-        if stage > Stage::Announced && self.furthest_other(facts, view) >= Some(stage) {
+        if stage > Stage::Announced && self.furthest_other(ring_state, view) >= Some(stage) {
             return Vec::new();
         }
 
@@ -218,9 +220,9 @@ impl ChangeProgress {
     }
 
     /// Returns the latest stage of any other node.
-    fn furthest_other(&self, facts: &ClusterFacts, view: &ChangeView) -> Option<Stage> {
-        let change = facts.open_id()?;
-        let others = facts.needed().into_iter().filter(|id| *id != self.me);
+    fn furthest_other(&self, ring_state: &RingState, view: &ChangeView) -> Option<Stage> {
+        let change = ring_state.open_id()?;
+        let others = ring_state.needed().into_iter().filter(|id| *id != self.me);
         others
             .filter_map(|id| view.marks.get(&id)?.stage_of(change))
             .max()

@@ -173,13 +173,13 @@ pub enum Error {
     /// The cluster facts are inconsistent. They come from a faulty or foreign peer, or from a
     /// damaged file.
     #[error("invalid cluster facts: {reason}")]
-    BadFacts {
+    BadRingState {
         /// The inconsistency.
         reason: &'static str,
     },
     /// Two versions of the facts of one cluster differ in a field that never changes.
     #[error("cluster facts differ in {field}")]
-    FactsDisagree {
+    RingStatesDisagree {
         /// Name of the field.
         field: &'static str,
     },
@@ -229,7 +229,9 @@ impl Error {
     pub fn refusal(&self) -> Refusal {
         match self {
             Error::WrongClusterName { .. } => Refusal::WrongClusterName,
-            Error::WrongClusterId { .. } | Error::FactsDisagree { .. } => Refusal::WrongClusterId,
+            Error::WrongClusterId { .. } | Error::RingStatesDisagree { .. } => {
+                Refusal::WrongClusterId
+            }
             Error::NewerFormat { .. } => Refusal::FormatTooNew,
             Error::OlderFormat { .. } | Error::Outdated { .. } => Refusal::FormatTooOld,
             Error::IdConflict { .. } => Refusal::IdConflict,

@@ -27,7 +27,7 @@ pub enum Event {
     /// The profile or key-values of a node changed.
     StateChanged(NodeId),
     /// The cluster facts changed through gossip.
-    FactsChanged,
+    RingStateChanged,
     /// A node left for good. If it is this node, the others removed it.
     Left(NodeId),
     /// Two nodes use the same id. Reported once for each pair of addresses.

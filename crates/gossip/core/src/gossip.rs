@@ -38,7 +38,7 @@ use crate::node::too_long;
 use crate::node_table::{NodeTable, Row};
 use crate::timestamp::Timestamp;
 use crate::{
-    ClusterFacts, Config, Error, Event, LocalNode, NodeState, Profile, Refusal, Result, RingRules,
+    Config, Error, Event, LocalNode, NodeState, Profile, Refusal, Result, RingRules, RingState,
     Seen, Snapshot, Status,
 };
 
@@ -47,7 +47,7 @@ pub use joint_removal::KEY_JOINT_REMOVAL;
 
 use clock::Clocks;
 use forgetting::Forgetting;
-use membership::PartialFacts;
+use membership::PartialRingState;
 use memory::RememberedNode;
 use probing::Probing;
 use stopping::SentState;
@@ -99,8 +99,8 @@ pub struct Gossip {
     heartbeats_allowed: u64,
     /// The nodes that left, and until when each is remembered.
     left: BTreeMap<NodeId, Instant>,
-    facts: Option<ClusterFacts>,
-    partial_facts: Option<PartialFacts>,
+    ring_state: Option<RingState>,
+    partial_ring_state: Option<PartialRingState>,
     /// The barrier of the last change that was [chosen](Self::set_chosen).
     barrier: Option<Barrier>,
     /// See [`set_absent`](Self::set_absent).
@@ -195,7 +195,7 @@ impl Gossip {
             first_heartbeat,
             heartbeats_allowed: u64::MAX,
             began: now,
-            partial_facts: None,
+            partial_ring_state: None,
             barrier: None,
             absent: BTreeSet::new(),
             held: HeldRequests::default(),
@@ -211,7 +211,7 @@ impl Gossip {
             peers: BTreeMap::new(),
             unmet: BTreeMap::new(),
             left: BTreeMap::new(),
-            facts: None,
+            ring_state: None,
             now,
             last_tick: None,
             is_removed: false,
@@ -303,7 +303,7 @@ impl Gossip {
         Snapshot {
             members: others.chain([own]).map(seen).collect(),
             left: self.left.keys().copied().collect(),
-            facts: self.facts.as_ref().map(ClusterFacts::digest),
+            ring_state: self.ring_state.as_ref().map(RingState::digest),
         }
     }
 
@@ -367,7 +367,8 @@ impl Gossip {
 
     /// Sets a key-value of this node, which all others receive; an empty value deletes it. Returns
     /// whether anything changed. A key means nothing to gossip, except those of membership changes,
-    /// such as [`KEY_CHANGE`](crate::KEY_CHANGE), in a cluster that has [facts](Self::set_facts).
+    /// such as [`KEY_CHANGE`](crate::KEY_CHANGE), in a cluster that has
+    /// [facts](Self::set_ring_state).
     ///
     /// # Errors
     /// [`Error::TooLong`] for more than 256 bytes of key, 8 KiB of value, or 256 keys; deleted

@@ -9,7 +9,6 @@ mod config;
 mod detector;
 mod error;
 mod event;
-mod facts;
 mod gossip;
 mod ids;
 mod message;
@@ -17,6 +16,7 @@ mod node;
 mod node_table;
 mod own_keys;
 mod ring_rules;
+mod ring_state;
 mod snapshot;
 mod stage;
 mod status;
@@ -30,14 +30,14 @@ pub use change_progress::{ChangeProgress, ChangeView, StageRefusal};
 pub use config::Config;
 pub use error::{Error, Refusal};
 pub use event::Event;
-pub use facts::{Change, ChangeId, ClusterFacts, FactsDigest, RingMembers};
 pub use gossip::{ClockCheck, ClusterTime, Contact, Gossip, KEY_FEATURES, KnownNode, Outgoing};
 #[doc(hidden)]
 pub use gossip::{HeldRequests, KEY_JOINT_REMOVAL, Twin};
 pub use ids::{format_ids, parse_ids};
 pub use message::{
-    Ack, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, FactsPart, FactsState, Header, Heartbeat,
-    HeartbeatBlock, HeartbeatBucket, IndirectAck, KeySpan, Message, News, PingRequest, Syn, SynAck,
+    Ack, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, Header, Heartbeat, HeartbeatBlock,
+    HeartbeatBucket, IndirectAck, KeySpan, Message, News, PingRequest, RingStatePart,
+    RingStateProgress, Syn, SynAck,
 };
 #[doc(hidden)]
 pub use node::KEY_RECOVERING;
@@ -47,6 +47,7 @@ pub use node::{
 };
 pub use own_keys::KEY_STOPPING;
 pub use ring_rules::RingRules;
+pub use ring_state::{Change, ChangeId, RingMembers, RingState, RingStateDigest};
 pub use snapshot::{Seen, Snapshot};
 pub use stage::{Stage, StageMark};
 pub use status::Status;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dynamokv_ring::NodeId;
 
-use crate::{FactsDigest, Profile};
+use crate::{Profile, RingStateDigest};
 
 /// The message format of this version. A later version may append fields without changing the
 /// format; an earlier one skips them.
@@ -110,7 +110,7 @@ pub struct Syn {
     /// The heartbeats of all nodes.
     pub beats: HeartbeatBlock,
     /// How much the sender has of the cluster facts.
-    pub facts: FactsState,
+    pub ring_state: RingStateProgress,
 }
 
 /// Second message of an exchange.
@@ -125,9 +125,9 @@ pub struct SynAck {
     /// The heartbeats of all nodes.
     pub beats: HeartbeatBlock,
     /// How much the sender has of the cluster facts.
-    pub facts: FactsState,
+    pub ring_state: RingStateProgress,
     /// A part of the facts, if the receiver does not have them.
-    pub part: Option<FactsPart>,
+    pub part: Option<RingStatePart>,
     /// The receiver's heartbeat as the sender knew it before this exchange. `None` if it did not
     /// know this generation of the receiver, or if an earlier version sent the message.
     pub heard_of_receiver: Option<u64>,
@@ -143,7 +143,7 @@ pub struct Ack {
     /// The sender's digests of nodes whose states it requests; all zeros for an unknown node.
     pub wanted: Vec<Digest>,
     /// A part of the facts, if the receiver does not have them.
-    pub part: Option<FactsPart>,
+    pub part: Option<RingStatePart>,
 }
 
 /// Request to ping a third node (SWIM: ping-req).
@@ -267,18 +267,18 @@ pub enum News {
 
 /// How much a node has of the cluster facts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FactsState {
+pub struct RingStateProgress {
     /// Digest of the facts that it has.
-    pub known: Option<FactsDigest>,
+    pub known: Option<RingStateDigest>,
     /// Digest of the facts that it has received in part, and the number of bytes received.
-    pub partial: Option<(FactsDigest, u32)>,
+    pub partial: Option<(RingStateDigest, u32)>,
 }
 
 /// A part of the encoded facts, as large as fits into a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FactsPart {
+pub struct RingStatePart {
     /// Digest of the facts.
-    pub digest: FactsDigest,
+    pub digest: RingStateDigest,
     /// Size of the encoded facts, in bytes.
     pub total: u32,
     /// Offset of this part.

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use dynamokv_ring::NodeId;
 
-use crate::{FactsDigest, NodeState, Status};
+use crate::{NodeState, RingStateDigest, Status};
 
 /// The view of one node at one moment. Later changes do not affect it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub struct Snapshot {
     /// The nodes that left and are still remembered, by id.
     pub left: Vec<NodeId>,
     /// Digest of the known cluster facts.
-    pub facts: Option<FactsDigest>,
+    pub ring_state: Option<RingStateDigest>,
 }
 
 /// One node of a snapshot.

@@ -12,8 +12,8 @@
 //! - Bytes after the last known field of the header or the message are skipped, so later versions
 //!   may append fields.
 
-mod facts;
 mod read;
+mod ring_state;
 mod write;
 
 use std::num::NonZeroU64;
@@ -28,9 +28,9 @@ use crate::{
     Syn, SynAck, Versioned,
 };
 
-pub(crate) use facts::{read_facts, write_facts};
-use facts::{read_part, read_state, write_part, write_state};
 use read::Reader;
+use ring_state::{read_part, read_state, write_part, write_state};
+pub(crate) use ring_state::{read_ring_state, write_ring_state};
 pub(crate) use write::{Count, Sink};
 
 impl Message {
@@ -61,14 +61,14 @@ impl Message {
                 view: reader.fixed64("view")?,
                 buckets: reader.list("buckets", 4, |r| r.fixed32("buckets"))?,
                 beats: read_beats(&mut reader)?,
-                facts: read_state(&mut reader)?,
+                ring_state: read_state(&mut reader)?,
             }),
             2 => Message::SynAck(SynAck {
                 header,
                 spans: reader.list("spans", 16, read_span)?,
                 digests: reader.list("digests", 11, read_digest)?,
                 beats: read_beats(&mut reader)?,
-                facts: read_state(&mut reader)?,
+                ring_state: read_state(&mut reader)?,
                 part: reader.option("part", read_part)?,
                 // Messages of earlier versions end here.
                 heard_of_receiver: if reader.is_empty() {
@@ -134,7 +134,7 @@ fn write_message(sink: &mut impl Sink, message: &Message) {
             sink.fixed64(syn.view);
             sink.list(&syn.buckets, |sink, sum| sink.fixed32(*sum));
             write_beats(sink, &syn.beats);
-            write_state(sink, &syn.facts);
+            write_state(sink, &syn.ring_state);
         }
         Message::SynAck(syn_ack) => {
             sink.varint(2);
@@ -144,7 +144,7 @@ fn write_message(sink: &mut impl Sink, message: &Message) {
             });
             sink.list(&syn_ack.digests, write_digest);
             write_beats(sink, &syn_ack.beats);
-            write_state(sink, &syn_ack.facts);
+            write_state(sink, &syn_ack.ring_state);
             sink.option(syn_ack.part.as_ref(), write_part);
             sink.option(syn_ack.heard_of_receiver.as_ref(), |sink, heartbeat| {
                 sink.varint(*heartbeat);

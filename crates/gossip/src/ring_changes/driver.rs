@@ -24,7 +24,7 @@ use super::joiners::Joiners;
 use super::plan::{Action, Position, is_leaving, plan, replaces_live_member};
 use super::{ChangeError, ChangeHost, HostError, SavedRing, is_planted};
 use crate::{
-    ClusterFacts, Gossip, GossipHandle, KEY_REMOVE, KEY_REPLACES, NodeId, Stage, StageMark, Status,
+    Gossip, GossipHandle, KEY_REMOVE, KEY_REPLACES, NodeId, RingState, Stage, StageMark, Status,
 };
 
 /// Settings of a [`ChangeDriver`]. By default the node joins the cluster that its seeds know.
@@ -98,7 +98,8 @@ impl<H: ChangeHost> ChangeDriver<H> {
         saved: Option<SavedRing>,
     ) -> Result<Self, ChangeError> {
         let is_new = |gossip: &Gossip| {
-            let is_in = |it: &SavedRing| it.is_leaving || it.facts.current.contains(gossip.id());
+            let is_in =
+                |it: &SavedRing| it.is_leaving || it.ring_state.current.contains(gossip.id());
             !saved.as_ref().is_some_and(is_in)
         };
         gossip.with(|gossip| {
@@ -191,25 +192,29 @@ impl<H: ChangeHost> ChangeDriver<H> {
                 self.pause().await;
             }
             Action::Commit(next) => self.commit(at, next).await?,
-            Action::Enter(facts, step) => {
+            Action::Enter(ring_state, step) => {
                 let is_done = self
-                    .unless_outdated(&facts, self.do_duty(&facts, step))
+                    .unless_outdated(&ring_state, self.do_duty(&ring_state, step))
                     .await;
                 if !matches!(is_done, Ok(true)) {
                     // The duty may have routed requests by a stage that is not entered.
                     let mark = at.as_ref().and_then(|at| at.mark);
-                    self.host.route(&facts, mark).map_err(ChangeError::Host)?;
+                    self.host
+                        .route(&ring_state, mark)
+                        .map_err(ChangeError::Host)?;
                     return is_done.map(|_| None);
                 }
 
                 let mark = Some(step);
-                self.commit(at, Position { facts, mark }).await?;
+                self.commit(at, Position { ring_state, mark }).await?;
                 // Only a stage is urgent. A joiner between rival changes would gossip without a pause.
                 self.gossip.gossip_now();
             }
             Action::HandOver => {
                 if let Some(at) = at
-                    && self.unless_outdated(&at.facts, self.hand_over()).await?
+                    && self
+                        .unless_outdated(&at.ring_state, self.hand_over())
+                        .await?
                 {
                     self.gossip.with(|gossip| gossip.set_status(Status::Left))?;
                     return Ok(Some(Departure::Left));
@@ -218,7 +223,10 @@ impl<H: ChangeHost> ChangeDriver<H> {
             Action::Stop => {
                 // The members refuse a node that has left too, if it starts again.
                 let is_out = |it: &mut Gossip| {
-                    is_leaving(it) && at.as_ref().is_some_and(|at| !at.facts.in_a_ring(it.id()))
+                    is_leaving(it)
+                        && at
+                            .as_ref()
+                            .is_some_and(|at| !at.ring_state.in_a_ring(it.id()))
                 };
                 let handed_over = timeout(self.detection_time(), self.hand_over());
                 let has_left = self.gossip.with(is_out) && matches!(handed_over.await, Ok(Ok(())));
@@ -233,17 +241,17 @@ impl<H: ChangeHost> ChangeDriver<H> {
     }
 
     /// Does what a stage demands before it is entered.
-    async fn do_duty(&self, facts: &ClusterFacts, step: StageMark) -> Result<(), HostError> {
+    async fn do_duty(&self, ring_state: &RingState, step: StageMark) -> Result<(), HostError> {
         match step.stage {
             Stage::Double | Stage::ReadNew | Stage::SingleNew => {
-                self.host.route(facts, Some(step))?;
+                self.host.route(ring_state, Some(step))?;
                 if !is_planted("drain-skipped") {
                     self.host.drain().await;
                 }
             }
             Stage::Streamed if !is_planted("gains-not-fetched") => {
                 let given_up = self.gossip.with(|gossip| gossip.given_up());
-                self.host.fetch_gains(facts, &given_up).await?;
+                self.host.fetch_gains(ring_state, &given_up).await?;
             }
             _ => {}
         }
@@ -264,7 +272,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
     /// changed, or a node that it may wait for was given up.
     async fn unless_outdated(
         &self,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         work: impl Future<Output = Result<(), HostError>>,
     ) -> Result<bool, ChangeError> {
         let given_up = self.gossip.with(|gossip| gossip.given_up());
@@ -273,7 +281,10 @@ impl<H: ChangeHost> ChangeDriver<H> {
             let is_replaced =
                 !is_planted("replacement-waits") && !gossip.request_replacements().is_empty();
             let is_given_up = !is_planted("dead-source-awaited") && gossip.given_up() != given_up;
-            is_replaced || is_given_up || gossip.facts() != Some(facts) || gossip.is_removed()
+            is_replaced
+                || is_given_up
+                || gossip.ring_state() != Some(ring_state)
+                || gossip.is_removed()
         };
         let outdated = async {
             while !self.gossip.with(is_outdated) {
@@ -301,16 +312,21 @@ impl<H: ChangeHost> ChangeDriver<H> {
         Ok(())
     }
 
-    fn publish(&self, Position { facts, mark }: &Position) -> Result<(), ChangeError> {
-        self.host.route(facts, *mark).map_err(ChangeError::Host)?;
+    fn publish(&self, Position { ring_state, mark }: &Position) -> Result<(), ChangeError> {
+        self.host
+            .route(ring_state, *mark)
+            .map_err(ChangeError::Host)?;
 
         self.gossip.with(|gossip| {
             if let Some(mark) = *mark {
-                let change = facts.open.as_ref().filter(|open| open.id() == mark.change);
+                let change = ring_state
+                    .open
+                    .as_ref()
+                    .filter(|open| open.id() == mark.change);
                 gossip.set_stage(mark, change)?;
             }
             // The facts come last: they withdraw the stage if a rival change has won meanwhile.
-            gossip.set_facts(facts.clone())
+            gossip.set_ring_state(ring_state.clone())
         })?;
         Ok(())
     }
@@ -321,17 +337,21 @@ impl<H: ChangeHost> ChangeDriver<H> {
         let position = position
             .cloned()
             .or_else(|| saved.as_ref().map(position_of));
-        let Some(Position { facts, mark }) = position else {
+        let Some(Position { ring_state, mark }) = position else {
             return Ok(());
         };
 
         let now = self.gossip.with(|gossip| {
             let address = |id| Some((id, self.address_of(gossip, id)?));
             SavedRing {
-                addresses: facts.needed().into_iter().filter_map(address).collect(),
+                addresses: ring_state
+                    .needed()
+                    .into_iter()
+                    .filter_map(address)
+                    .collect(),
                 removals: gossip.kv(gossip.id(), KEY_REMOVE).unwrap_or("").to_owned(),
                 is_leaving: is_leaving(gossip),
-                facts,
+                ring_state,
                 mark,
             }
         });
@@ -365,7 +385,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
 
 fn position_of(saved: &SavedRing) -> Position {
     Position {
-        facts: saved.facts.clone(),
+        ring_state: saved.ring_state.clone(),
         mark: saved.mark,
     }
 }

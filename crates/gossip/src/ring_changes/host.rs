@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{ClusterFacts, NodeId, StageMark};
+use crate::{NodeId, RingState, StageMark};
 
 /// Why a [`ChangeHost`] has failed. The driver tries again.
 pub type HostError = Box<dyn std::error::Error + Send + Sync>;
@@ -24,7 +24,7 @@ pub trait ChangeHost: Send + Sync + 'static {
     ///
     /// # Errors
     /// Nothing has changed.
-    fn route(&self, facts: &ClusterFacts, mark: Option<StageMark>) -> Result<(), HostError>;
+    fn route(&self, ring_state: &RingState, mark: Option<StageMark>) -> Result<(), HostError>;
 
     /// Completes when the requests that began before the last [`route`](Self::route) have ended.
     fn drain(&self) -> impl Future<Output = ()> + Send;
@@ -33,7 +33,7 @@ pub trait ChangeHost: Send + Sync + 'static {
     /// durable. The nodes in `given_up` will never answer, so read enough other owners.
     fn fetch_gains(
         &self,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         given_up: &BTreeSet<NodeId>,
     ) -> impl Future<Output = Result<(), HostError>> + Send;
 
@@ -46,7 +46,7 @@ pub trait ChangeHost: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedRing {
     /// The members, and the open change of them.
-    pub facts: ClusterFacts,
+    pub ring_state: RingState,
     /// The last stage of a change that this node has entered.
     pub mark: Option<StageMark>,
     /// The requests to remove dead nodes, as gossip spells them.

@@ -32,8 +32,8 @@ impl Joiners {
                 None => now >= since + gossip.config().interval * UNTRIED_INTERVALS,
             };
             let is_in = gossip
-                .facts()
-                .is_some_and(|facts| facts.in_a_ring(joiner.id));
+                .ring_state()
+                .is_some_and(|ring_state| ring_state.in_a_ring(joiner.id));
             if !is_reached && !is_in && joiner.id != gossip.id() {
                 held.joiners.insert(joiner.id, WaitReason::Down);
             }

@@ -2,14 +2,14 @@
 
 use super::{ChangeConfig, is_planted};
 use crate::{
-    ChangeProgress, ClusterFacts, Gossip, KEY_REPLACES, PendingRequest, Result, Stage, StageMark,
+    ChangeProgress, Gossip, KEY_REPLACES, PendingRequest, Result, RingState, Stage, StageMark,
     Status, WaitReason,
 };
 
 /// The facts and the stage that a node has saved, and by which it routes.
 #[derive(Clone)]
 pub(super) struct Position {
-    pub(super) facts: ClusterFacts,
+    pub(super) ring_state: RingState,
     pub(super) mark: Option<StageMark>,
 }
 
@@ -18,7 +18,7 @@ pub(super) enum Action {
     /// Save this, route by it, and gossip it.
     Commit(Position),
     /// Do the duty of the stage, and then commit it.
-    Enter(ClusterFacts, StageMark),
+    Enter(RingState, StageMark),
     /// The node is out of the ring by its own wish, and must hand over what it has left.
     HandOver,
     /// The others have gone on without this node.
@@ -36,23 +36,24 @@ pub(super) fn plan(
         return Ok(Action::Stop);
     }
 
-    let commit = |facts| Ok(Action::Commit(Position { facts, mark }));
-    let Some(mut facts) = gossip.facts().cloned() else {
+    let commit = |ring_state| Ok(Action::Commit(Position { ring_state, mark }));
+    let Some(mut ring_state) = gossip.ring_state().cloned() else {
         return found(gossip, config)?.map_or(Ok(Action::Wait), commit);
     };
 
     // News is saved before anything relies on it. The mark then tells the others that it is.
-    let is_over = |it: &StageMark| it.change.number <= facts.current.number;
+    let is_over = |it: &StageMark| it.change.number <= ring_state.current.number;
     if let Some(over) = mark.filter(|it| it.stage == Stage::SingleNew && is_over(it)) {
         let stage = Stage::Finished;
         let mark = Some(StageMark { stage, ..over });
-        return Ok(Action::Commit(Position { facts, mark }));
+        return Ok(Action::Commit(Position { ring_state, mark }));
     }
-    if at.is_none_or(|at| at.facts != facts) || !gossip.request_replacements().is_empty() {
-        return commit(facts);
+    if at.is_none_or(|at| at.ring_state != ring_state) || !gossip.request_replacements().is_empty()
+    {
+        return commit(ring_state);
     }
 
-    match progress.status_due(&facts, gossip.local().profile.status, false) {
+    match progress.status_due(&ring_state, gossip.local().profile.status, false) {
         Some(Status::Removing) => return Ok(Action::Stop),
         Some(status) => {
             gossip.set_status(status)?;
@@ -60,13 +61,16 @@ pub(super) fn plan(
         }
         None => {}
     }
-    if is_leaving(gossip) && !facts.in_a_ring(gossip.id()) {
+    if is_leaving(gossip) && !ring_state.in_a_ring(gossip.id()) {
         // Until a member has saved the new ring, all may wait for the last stage of this node.
         let has_finished = |id| {
             let theirs = gossip.member(id)?.stage_mark()?;
             Some(theirs.stage_of(mark?.change)? == Stage::Finished)
         };
-        let may_go = facts.current.ids().any(|id| has_finished(id) == Some(true));
+        let may_go = ring_state
+            .current
+            .ids()
+            .any(|id| has_finished(id) == Some(true));
         return Ok(if may_go || is_planted("left-too-early") {
             Action::HandOver
         } else {
@@ -75,23 +79,23 @@ pub(super) fn plan(
     }
 
     if let Some(change) = gossip.proposal() {
-        facts.open(change)?;
-        return commit(facts);
+        ring_state.open(change)?;
+        return commit(ring_state);
     }
 
-    match progress.next_step(&facts, &gossip.change_view()) {
+    match progress.next_step(&ring_state, &gossip.change_view()) {
         // No node uses the old ring by now, so the new one is news like any other.
         Some(step) if step.stage == Stage::Finished => {
             gossip.finish(step.change)?;
             plan(gossip, config, at)
         }
-        Some(step) => Ok(Action::Enter(facts, step)),
+        Some(step) => Ok(Action::Enter(ring_state, step)),
         None => Ok(Action::Wait),
     }
 }
 
 /// Returns the facts of a new cluster, if this node is to create one now.
-fn found(gossip: &Gossip, config: &ChangeConfig) -> Result<Option<ClusterFacts>> {
+fn found(gossip: &Gossip, config: &ChangeConfig) -> Result<Option<RingState>> {
     // A node that replaces a member knows that its cluster exists.
     let may_found = config.replaces.is_none() && gossip.may_bootstrap(&config.seeds);
     let Some(new) = config.founding.as_ref().filter(|_| may_found) else {
@@ -100,7 +104,7 @@ fn found(gossip: &Gossip, config: &ChangeConfig) -> Result<Option<ClusterFacts>>
 
     let name = &gossip.config().cluster_name;
     let me = gossip.local().member();
-    ClusterFacts::bootstrap(new.cluster_id, name, new.partitions, new.replicas, me).map(Some)
+    RingState::bootstrap(new.cluster_id, name, new.partitions, new.replicas, me).map(Some)
 }
 
 /// Returns whether this node waits to replace a member that is live.
@@ -120,17 +124,19 @@ pub(super) fn is_leaving(gossip: &Gossip) -> bool {
 /// Returns whether the others have gone on without this node. It may still be in their ring, as the
 /// owner of partitions that it has never copied.
 fn is_left_behind(gossip: &Gossip, progress: &ChangeProgress) -> bool {
-    let Some(facts) = gossip.facts() else {
+    let Some(ring_state) = gossip.ring_state() else {
         return gossip.is_removed();
     };
 
     let me = gossip.id();
     let reached = progress.mark().map(|mark| (mark.change.number, mark.stage));
-    let is_let_go = is_leaving(gossip) && !facts.in_a_ring(me);
-    let is_dropped = reached.is_some() && !facts.needed().contains(&me) && !is_let_go;
+    let is_let_go = is_leaving(gossip) && !ring_state.in_a_ring(me);
+    let is_dropped = reached.is_some() && !ring_state.needed().contains(&me) && !is_let_go;
 
-    let ring = &facts.current;
-    let missed_stage = progress.lost_stage(facts, &gossip.change_view()).is_some();
+    let ring = &ring_state.current;
+    let missed_stage = progress
+        .lost_stage(ring_state, &gossip.change_view())
+        .is_some();
     let missed_ring =
         ring.number > 0 && ring.contains(me) && reached < Some((ring.number, Stage::SingleNew));
 

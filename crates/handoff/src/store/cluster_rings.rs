@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use dynamokv_coordinator::{Fence, View};
-use dynamokv_gossip::{ClusterFacts, Error, Stage, StageMark};
+use dynamokv_gossip::{Error, RingState, Stage, StageMark};
 use dynamokv_ring::{NodeId, PartitionRing, Placement};
 
-/// The rings of some [`ClusterFacts`]. Building a ring assigns all partitions, so keep this for as
+/// The rings of some [`RingState`]. Building a ring assigns all partitions, so keep this for as
 /// long as the facts stay the same.
 #[derive(Clone, Debug)]
 pub struct ClusterRings {
-    facts: Option<ClusterFacts>,
+    ring_state: Option<RingState>,
     current: Arc<PartitionRing>,
     next: Option<Arc<PartitionRing>>,
 }
@@ -20,25 +20,25 @@ impl ClusterRings {
     ///
     /// # Errors
     /// [`Error::Ring`] for facts that were not validated.
-    pub fn of(facts: Option<&ClusterFacts>) -> Result<Self, Error> {
-        let Some(facts) = facts else {
+    pub fn of(ring_state: Option<&RingState>) -> Result<Self, Error> {
+        let Some(ring_state) = ring_state else {
             return Ok(Self {
-                facts: None,
+                ring_state: None,
                 current: Arc::new(PartitionRing::new(1, 1, [])?),
                 next: None,
             });
         };
 
         Ok(Self {
-            facts: Some(facts.clone()),
-            current: Arc::new(facts.current_ring()?),
-            next: facts.next_ring()?.map(Arc::new),
+            ring_state: Some(ring_state.clone()),
+            current: Arc::new(ring_state.current_ring()?),
+            next: ring_state.next_ring()?.map(Arc::new),
         })
     }
 
     /// The facts from which the rings were built.
-    pub fn facts(&self) -> Option<&ClusterFacts> {
-        self.facts.as_ref()
+    pub fn ring_state(&self) -> Option<&RingState> {
+        self.ring_state.as_ref()
     }
 
     /// The ring of the last finished change.
@@ -48,14 +48,16 @@ impl ClusterRings {
 
     /// Returns the stage of the open change that a node with this mark is at.
     pub fn stage(&self, mark: Option<StageMark>) -> Option<Stage> {
-        mark?.stage_of(self.facts()?.open_id()?)
+        mark?.stage_of(self.ring_state()?.open_id()?)
     }
 
     /// Returns the view of the node `me` at its `mark`, in constant time. The caller sets
     /// [`live`](View::live), which has only `me`, and [`phase`](View::phase), which is 0.
     pub fn view(&self, me: NodeId, mark: Option<StageMark>) -> View {
         let stage = self.stage(mark);
-        let number = self.facts().map_or(0, |facts| facts.current.number);
+        let number = self
+            .ring_state()
+            .map_or(0, |ring_state| ring_state.current.number);
         let lagging = |stage: Stage| Fence::lagging(number + 1, stage.lag());
 
         View {
@@ -68,7 +70,9 @@ impl ClusterRings {
             reads: Stage::reads_from(stage),
             phase: 0,
             fence: Fence {
-                cluster: self.facts().map_or(0, |facts| facts.cluster_id),
+                cluster: self
+                    .ring_state()
+                    .map_or(0, |ring_state| ring_state.cluster_id),
                 number,
                 fingerprint: self.current.fingerprint(),
                 seen: number + u64::from(stage.is_some()),

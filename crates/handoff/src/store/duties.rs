@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dynamokv_coordinator::{Drain, Membership};
-use dynamokv_gossip::{ChangeHost, ClusterFacts, HostError, SavedRing, StageMark};
+use dynamokv_gossip::{ChangeHost, HostError, RingState, SavedRing, StageMark};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::ObjectStore;
 
@@ -26,8 +26,8 @@ impl ChangeHost for Duties {
         Ok(saved::save(&self.objects, ring).await?)
     }
 
-    fn route(&self, facts: &ClusterFacts, mark: Option<StageMark>) -> Result<(), HostError> {
-        Ok(self.routing.route_by(Some(facts), mark)?)
+    fn route(&self, ring_state: &RingState, mark: Option<StageMark>) -> Result<(), HostError> {
+        Ok(self.routing.route_by(Some(ring_state), mark)?)
     }
 
     async fn drain(&self) {
@@ -36,16 +36,22 @@ impl ChangeHost for Duties {
 
     async fn fetch_gains(
         &self,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         given_up: &BTreeSet<NodeId>,
     ) -> Result<(), HostError> {
-        let (Some(change), Some(next)) = (facts.open_id(), facts.next_ring()?) else {
+        let (Some(change), Some(next)) = (ring_state.open_id(), ring_state.next_ring()?) else {
             return Ok(());
         };
 
         let me = self.routing.view().me;
-        let write_quorum = majority(facts.current.replicas);
-        let gains = gained_partitions(&facts.current_ring()?, &next, me, write_quorum, given_up)?;
+        let write_quorum = majority(ring_state.current.replicas);
+        let gains = gained_partitions(
+            &ring_state.current_ring()?,
+            &next,
+            me,
+            write_quorum,
+            given_up,
+        )?;
 
         // By the name of the change, a transfer continues where an earlier one has stopped.
         let name = change.to_string();

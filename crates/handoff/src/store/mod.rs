@@ -8,11 +8,11 @@ mod cluster_rings;
 mod config;
 mod duties;
 mod error;
-mod facts;
 #[cfg(feature = "serde")]
 mod merging;
 #[cfg(feature = "serde")]
 mod over_bytes;
+mod ring_state;
 mod routing;
 mod saved;
 mod values;
@@ -23,8 +23,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use dynamokv_coordinator::{Coordinator, Membership, Replica, ReplicaTransport, View};
 use dynamokv_gossip::{
-    ChangeConfig, ChangeDriver, ClusterFacts, Founding, Gossip, GossipHandle, GossipTransport,
-    LocalNode, SavedRing,
+    ChangeConfig, ChangeDriver, Founding, Gossip, GossipHandle, GossipTransport, LocalNode,
+    RingState, SavedRing,
 };
 use dynamokv_ring::{Member, NodeId};
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions};
@@ -39,9 +39,9 @@ use crate::repair::{self, Hints, Repair, Trees};
 pub use self::cluster_rings::ClusterRings;
 pub use self::config::Config;
 pub use self::error::Error;
-pub use self::facts::{decode_facts, encode_facts};
 #[cfg(feature = "serde")]
 pub use self::over_bytes::{ByteTransport, OverBytes, Responder};
+pub use self::ring_state::{decode_ring_state, encode_ring_state};
 pub use self::routing::Routing;
 pub use self::values::Versions;
 pub use dynamokv_coordinator::replication::Merge;
@@ -258,7 +258,7 @@ fn new_gossip(
 /// Refuses wrong settings now, and not when the seeds have answered.
 fn check(config: &Config, saved: Option<&SavedRing>) -> Result<(), Error> {
     let anybody = Member::new(NodeId(1));
-    ClusterFacts::bootstrap(
+    RingState::bootstrap(
         1,
         &config.cluster,
         config.partitions,
@@ -268,7 +268,7 @@ fn check(config: &Config, saved: Option<&SavedRing>) -> Result<(), Error> {
 
     let may_found = config.bootstrap && config.replaces.is_none();
     let has_other_seed = config.seeds.iter().any(|seed| *seed != config.address);
-    match saved.map(|ring| &ring.facts.cluster_name) {
+    match saved.map(|ring| &ring.ring_state.cluster_name) {
         Some(name) if *name != config.cluster => Err(Error::OtherCluster(name.clone())),
         // With one copy of each key, a single node is a whole cluster.
         None if may_found && !has_other_seed && config.replicas > 1 => Err(Error::NoOtherSeed),

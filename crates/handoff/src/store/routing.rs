@@ -7,7 +7,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use dynamokv_coordinator::{Fence, Membership, View};
-use dynamokv_gossip::{ClusterFacts, Error, GossipHandle, StageMark};
+use dynamokv_gossip::{Error, GossipHandle, RingState, StageMark};
 use dynamokv_ring::NodeId;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -42,14 +42,14 @@ impl Routing {
         })
     }
 
-    /// Begins a phase in which requests use the rings of `facts`, as the stage of `mark` demands.
-    /// Without facts, the node refuses all requests, also those of other nodes.
+    /// Begins a phase in which requests use the rings of `ring_state`, as the stage of `mark`
+    /// demands. Without facts, the node refuses all requests, also those of other nodes.
     pub(super) fn route_by(
         &self,
-        facts: Option<&ClusterFacts>,
+        ring_state: Option<&RingState>,
         mark: Option<StageMark>,
     ) -> Result<(), Error> {
-        let rings = ClusterRings::of(facts)?;
+        let rings = ClusterRings::of(ring_state)?;
         self.view.send_modify(|view| {
             *view = Arc::new(View {
                 phase: view.phase + 1,

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use dynamokv_gossip::SavedRing;
 use dynamokv_storage::{Batch, ObjectStore};
 
-use super::{Error, decode_facts, encode_facts};
+use super::{Error, decode_ring_state, encode_ring_state};
 
-const FACTS: &str = "facts";
+const RING_STATE: &str = "facts";
 const MARK: &str = "mark";
 const REMOVALS: &str = "removals";
 /// Any text means yes.
@@ -17,7 +17,7 @@ const ADDRESSES: &str = "addresses";
 
 /// Returns `None` if the node knows no cluster yet.
 pub(super) fn load(store: &ObjectStore) -> Result<Option<SavedRing>, Error> {
-    let Some(facts) = store.meta_get(FACTS)? else {
+    let Some(ring_state) = store.meta_get(RING_STATE)? else {
         return Ok(None);
     };
     let text = |name| {
@@ -31,7 +31,7 @@ pub(super) fn load(store: &ObjectStore) -> Result<Option<SavedRing>, Error> {
         Some((id.parse().ok()?, address.to_owned()))
     };
     Ok(Some(SavedRing {
-        facts: decode_facts(&facts)?,
+        ring_state: decode_ring_state(&ring_state)?,
         mark: mark.map(|mark| mark.parse()).transpose()?,
         removals: text(REMOVALS)?,
         is_leaving: !text(LEAVING)?.is_empty(),
@@ -45,7 +45,7 @@ pub(super) async fn save(store: &ObjectStore, ring: &SavedRing) -> Result<(), Er
     let addresses: String = addresses.map(|(id, at)| format!("{id} {at}\n")).collect();
 
     let mut batch = Batch::new();
-    ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(&ring.facts));
+    ObjectStore::stage_meta(&mut batch, RING_STATE, encode_ring_state(&ring.ring_state));
     ObjectStore::stage_meta(&mut batch, REMOVALS, &ring.removals);
     ObjectStore::stage_meta(
         &mut batch,

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv::gossip::{ChangeId, ClusterFacts, Stage, StageMark};
+use dynamokv::gossip::{ChangeId, RingState, Stage, StageMark};
 use dynamokv::ring::{NodeId, Placement};
 
 use super::Violation;
@@ -19,7 +19,7 @@ const NAME: &str = "stages_stay_in_step";
 #[derive(Debug, Clone)]
 pub struct Step {
     /// What it takes for agreed.
-    pub facts: ClusterFacts,
+    pub ring_state: RingState,
     /// What it has said.
     pub mark: Option<StageMark>,
     /// The nodes that it does not wait for.
@@ -48,7 +48,7 @@ impl GivenUp {
     /// One that is ahead.
     pub fn see(&mut self, steps: &BTreeMap<NodeId, Step>) -> Result<(), Violation> {
         for (node, step) in steps {
-            if let Some(change) = step.facts.open_id() {
+            if let Some(change) = step.ring_state.open_id() {
                 self.nodes.entry(change).or_default().extend(&step.excused);
                 self.chosen.extend(step.is_chosen.then_some(change));
                 self.deferred.extend(step.defers.then_some((change, *node)));
@@ -60,7 +60,7 @@ impl GivenUp {
 
 fn check(steps: &BTreeMap<NodeId, Step>, given_up: &GivenUp) -> Result<(), Violation> {
     for (node, step) in steps {
-        let Some(change) = step.facts.open_id() else {
+        let Some(change) = step.ring_state.open_id() else {
             continue;
         };
         let at = |mark: Option<StageMark>| mark.and_then(|mark| mark.stage_of(change));
@@ -70,10 +70,10 @@ fn check(steps: &BTreeMap<NodeId, Step>, given_up: &GivenUp) -> Result<(), Viola
 
         // A node that has finished the change may be at a stage of the next one.
         let is_behind = |other: &Step| {
-            other.facts.current.number < change.number && at(other.mark) < stage.before()
+            other.ring_state.current.number < change.number && at(other.mark) < stage.before()
         };
         let excused = given_up.nodes.get(&change).unwrap_or(&step.excused);
-        let mut behind = &step.facts.needed() - excused;
+        let mut behind = &step.ring_state.needed() - excused;
         behind.retain(|needed| steps.get(needed).is_some_and(is_behind));
 
         let mut away = behind.clone();
@@ -81,7 +81,7 @@ fn check(steps: &BTreeMap<NodeId, Step>, given_up: &GivenUp) -> Result<(), Viola
 
         let is_allowed = behind.is_empty()
             || given_up.chosen.contains(&change)
-                && are_minority(&behind, &away, &step.facts, stage);
+                && are_minority(&behind, &away, &step.ring_state, stage);
         if !is_allowed {
             let story = format!("{node} is at {stage} of change {change}, without {behind:?}");
             return Err(Violation::of_cluster(NAME, story));
@@ -94,12 +94,14 @@ fn check(steps: &BTreeMap<NodeId, Step>, given_up: &GivenUp) -> Result<(), Viola
 fn are_minority(
     behind: &BTreeSet<NodeId>,
     away: &BTreeSet<NodeId>,
-    facts: &ClusterFacts,
+    ring_state: &RingState,
     stage: Stage,
 ) -> bool {
-    let (Some(open), Ok(current), Ok(Some(next))) =
-        (&facts.open, facts.current_ring(), facts.next_ring())
-    else {
+    let (Some(open), Ok(current), Ok(Some(next))) = (
+        &ring_state.open,
+        ring_state.current_ring(),
+        ring_state.next_ring(),
+    ) else {
         return false;
     };
     let can_move = |id| {
@@ -111,7 +113,7 @@ fn are_minority(
         old == new || has_majority(&old) && has_majority(&new)
     };
 
-    facts.current.keeps_majority_without(away)
+    ring_state.current.keeps_majority_without(away)
         && open.target.keeps_majority_without(away)
         && (stage < Stage::ReadNew || current.partition_ids().all(can_move))
 }
@@ -131,22 +133,22 @@ mod tests {
     /// Nodes 1 and 2, of which 1 is at the one stage and 2 at the other.
     fn steps(one: Stage, other: Option<Stage>) -> BTreeMap<NodeId, Step> {
         let members = [1, 2].map(|id| Member::new(NodeId(id)));
-        let mut facts = ClusterFacts::bootstrap(1, "test", 8, 2, members[0].clone()).unwrap();
-        facts.current.members = members.to_vec();
+        let mut ring_state = RingState::bootstrap(1, "test", 8, 2, members[0].clone()).unwrap();
+        ring_state.current.members = members.to_vec();
         let target = RingMembers {
             number: 1,
-            ..facts.current.clone()
+            ..ring_state.current.clone()
         };
-        facts
+        ring_state
             .open(Change {
                 proposer: NodeId(1),
                 target,
                 removing: vec![],
             })
             .unwrap();
-        let change = facts.open_id().unwrap();
+        let change = ring_state.open_id().unwrap();
         let step = |stage: Option<Stage>| Step {
-            facts: facts.clone(),
+            ring_state: ring_state.clone(),
             mark: stage.map(|stage| StageMark { change, stage }),
             excused: BTreeSet::new(),
             is_chosen: false,
@@ -161,8 +163,8 @@ mod tests {
         let Some(ahead) = steps.get_mut(&NodeId(2)) else {
             unreachable!("two nodes");
         };
-        let finished = ahead.facts.open_id().unwrap();
-        ahead.facts.finish(finished).unwrap();
+        let finished = ahead.ring_state.open_id().unwrap();
+        ahead.ring_state.finish(finished).unwrap();
         ahead.mark = None;
         assert_eq!(see(&steps), Ok(()));
     }

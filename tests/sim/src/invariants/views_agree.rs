@@ -99,7 +99,7 @@ mod tests {
         Snapshot {
             members: members.iter().map(seen).collect(),
             left: left.to_vec(),
-            facts: None,
+            ring_state: None,
         }
     }
 

@@ -60,7 +60,7 @@ struct Model {
     /// The stage by which the write is routed.
     written_at: Option<Stage>,
     broken: Option<Rule>,
-    facts: ClusterFacts,
+    ring_state: RingState,
     barrier: Barrier,
     /// The results of [`Model::next_stage`].
     known: HashMap<(Progress, usize), Option<Stage>>,
@@ -96,18 +96,19 @@ impl Progress {
 impl Model {
     fn new(new: Set, written_at: Option<Stage>, broken: Option<Rule>) -> Self {
         let members = ids(OLD | new).into_iter().chain([NodeId(SENDER)]);
-        let mut facts = ClusterFacts::bootstrap(1, "model", 1, 3, Member::new(NodeId(0))).unwrap();
-        facts.current.members = members.map(Member::new).collect();
-        facts.open = Some(Change {
+        let mut ring_state =
+            RingState::bootstrap(1, "model", 1, 3, Member::new(NodeId(0))).unwrap();
+        ring_state.current.members = members.map(Member::new).collect();
+        ring_state.open = Some(Change {
             proposer: NodeId(0),
             target: RingMembers {
                 number: 1,
-                ..facts.current.clone()
+                ..ring_state.current.clone()
             },
             removing: Vec::new(),
         });
 
-        let mut barrier = Barrier::of(&facts).unwrap();
+        let mut barrier = Barrier::of(&ring_state).unwrap();
         if broken != Some(Rule::OwnersAreMajorities) {
             barrier.moves.insert(Move {
                 old: ids(OLD),
@@ -118,7 +119,7 @@ impl Model {
             new,
             written_at,
             broken,
-            facts,
+            ring_state,
             barrier,
             known: HashMap::default(),
         }
@@ -148,7 +149,7 @@ impl Model {
                 marks: marks.collect(),
                 excused: Nodes::new(),
             },
-            absent: self.facts.needed(),
+            absent: self.ring_state.needed(),
             sealed: ids(set_of((0..OWNERS_MAX).filter(refuses_reads))),
             deferring: ids(progress.deferring),
             refilling: Nodes::new(),
@@ -160,8 +161,8 @@ impl Model {
         }
         attendance.view.excused = self.barrier.excused(stage, &attendance);
         let own = ChangeProgress::new(NodeId(node as u64), mark(node));
-        let lost = own.lost_stage(&self.facts, &attendance.view);
-        let step = lost.or_else(|| own.next_step(&self.facts, &attendance.view))?;
+        let lost = own.lost_stage(&self.ring_state, &attendance.view);
+        let step = lost.or_else(|| own.next_step(&self.ring_state, &attendance.view))?;
         Some(step.stage)
     }
 

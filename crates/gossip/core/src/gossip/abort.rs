@@ -8,7 +8,7 @@ use dynamokv_ring::{NodeId, Placement};
 
 use super::Gossip;
 use crate::{
-    Candidate, Change, ChangeId, ClusterFacts, Event, MembershipRequest, PendingRequest, Status,
+    Candidate, Change, ChangeId, Event, MembershipRequest, PendingRequest, RingState, Status,
     WaitReason,
 };
 
@@ -42,15 +42,15 @@ impl Gossip {
     /// No node may have read from its ring, or ever do so. Returns whether it was open.
     #[doc(hidden)]
     pub fn abort(&mut self, change: ChangeId) -> bool {
-        let is_open = |facts: &&mut ClusterFacts| facts.open_id() == Some(change);
-        let Some(facts) = self.facts.as_mut().filter(is_open) else {
+        let is_open = |ring_state: &&mut RingState| ring_state.open_id() == Some(change);
+        let Some(ring_state) = self.ring_state.as_mut().filter(is_open) else {
             return false;
         };
 
-        facts.open = None;
-        facts.current.number = change.number;
+        ring_state.open = None;
+        ring_state.current.number = change.number;
         self.relay_removals();
-        self.push(Event::FactsChanged);
+        self.push(Event::RingStateChanged);
         true
     }
 
@@ -62,14 +62,14 @@ impl Gossip {
         let asked = self.removals();
         let mut removed = &asked - &self.held_removals(&asked);
         removed.extend(self.open_change().iter().flat_map(|open| &open.removing));
-        let Some(facts) = self.facts.as_ref().filter(|_| !removed.is_empty()) else {
+        let Some(ring_state) = self.ring_state.as_ref().filter(|_| !removed.is_empty()) else {
             return false;
         };
 
         let loses_majority = |owners: &[NodeId]| {
             owners.iter().filter(|id| removed.contains(id)).count() * 2 >= owners.len()
         };
-        !facts.current.keeps_majority_without(&removed)
+        !ring_state.current.keeps_majority_without(&removed)
             || ring
                 .partition_ids()
                 .any(|id| loses_majority(ring.owners_of(id)))
@@ -83,7 +83,7 @@ impl Gossip {
         }
 
         let coming = self.open_change().and_then(|open| open.target.member(id));
-        let member = coming.or(self.facts.as_ref()?.current.member(id))?;
+        let member = coming.or(self.ring_state.as_ref()?.current.member(id))?;
         Some(Candidate {
             member: member.clone(),
             status: Status::Up,
@@ -93,10 +93,10 @@ impl Gossip {
 
     /// Returns whether a change would only remove members that wait for a replacement.
     pub(super) fn only_closes_vacancies(&self, change: &Change) -> bool {
-        self.facts.as_ref().is_some_and(|facts| {
-            let mut rest = facts.current.members.clone();
+        self.ring_state.as_ref().is_some_and(|ring_state| {
+            let mut rest = ring_state.current.members.clone();
             rest.retain(|member| !self.is_vacant(member.id));
-            change.target.replicas == facts.current.replicas && change.target.members == rest
+            change.target.replicas == ring_state.current.replicas && change.target.members == rest
         })
     }
 

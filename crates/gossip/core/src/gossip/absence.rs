@@ -9,7 +9,7 @@ use dynamokv_ring::NodeId;
 
 use super::Gossip;
 use crate::barrier::{Attendance, Barrier};
-use crate::{ChangeProgress, ChangeView, ClusterFacts, Event, KEY_RECOVERING, Result, Stage};
+use crate::{ChangeProgress, ChangeView, Event, KEY_RECOVERING, Result, RingState, Stage};
 
 /// Key of the id of the last change in which a node has sealed `ReadNew`.
 const KEY_SEALED: &str = "change-sealed";
@@ -20,26 +20,26 @@ impl Gossip {
     /// Opens the change of `chosen`, on which a majority has agreed by consensus. It replaces a
     /// competing change that is not past `Announced` here, and none replaces it. Facts of another
     /// ring are ignored. O(partitions) for a new change.
-    pub fn set_chosen(&mut self, chosen: &ClusterFacts) {
-        let Some(facts) = &self.facts else {
+    pub fn set_chosen(&mut self, chosen: &RingState) {
+        let Some(ring_state) = &self.ring_state else {
             return;
         };
-        let is_open = facts == chosen;
+        let is_open = ring_state == chosen;
         let is_settled = if is_open {
             self.is_chosen()
         } else {
             self.own_stage() > Some(Stage::Announced)
         };
-        if is_settled || facts.without_open() != chosen.without_open() {
+        if is_settled || ring_state.without_open() != chosen.without_open() {
             return;
         }
 
         self.barrier = chosen.validate().ok().and_then(|()| Barrier::of(chosen));
         if self.barrier.is_some() && !is_open {
-            self.facts = Some(chosen.clone());
+            self.ring_state = Some(chosen.clone());
             self.withdraw_superseded();
             self.relay_removals();
-            self.push(Event::FactsChanged);
+            self.push(Event::RingStateChanged);
         }
     }
 
@@ -76,12 +76,13 @@ impl Gossip {
     /// Returns the nodes that the open change waits for: for this node's next stage, or since a
     /// partition has too few owners without them. O(nodes + partitions).
     pub fn change_waits_for(&self) -> BTreeSet<NodeId> {
-        let Some(facts) = &self.facts else {
+        let Some(ring_state) = &self.ring_state else {
             return BTreeSet::new();
         };
 
         let progress = ChangeProgress::new(self.local.id, self.local.stage_mark());
-        let mut nodes = BTreeSet::from_iter(progress.blocked_by(facts, &self.next_stage_view()));
+        let mut nodes =
+            BTreeSet::from_iter(progress.blocked_by(ring_state, &self.next_stage_view()));
         nodes.extend(self.change_blockers());
         nodes
     }

@@ -68,8 +68,9 @@ impl Gossip {
         let at = self.timestamp();
         self.clocks.own = NonZeroU64::new(ms).map(|ms| Reading { ms, at });
         let peers = &self.peers;
-        let facts = self.facts.as_ref();
-        let is_member = |id: &NodeId| facts.is_some_and(|facts| facts.current.contains(*id));
+        let ring_state = self.ring_state.as_ref();
+        let is_member =
+            |id: &NodeId| ring_state.is_some_and(|ring_state| ring_state.current.contains(*id));
         self.clocks
             .retain(|id| peers.contains_key(id) || is_member(id));
     }
@@ -80,8 +81,8 @@ impl Gossip {
         let now = self.timestamp_of(now);
         let permitted = u64::try_from(permitted.as_millis()).unwrap_or(u64::MAX);
         let is_member = |id: &NodeId| {
-            let facts = self.facts.as_ref();
-            facts.is_some_and(|facts| facts.current.contains(*id))
+            let ring_state = self.ring_state.as_ref();
+            ring_state.is_some_and(|ring_state| ring_state.current.contains(*id))
         };
         let heard = self.clocks.heard.iter().filter(|(id, _)| is_member(id));
         let mut ahead: Vec<i64> = heard

@@ -113,8 +113,9 @@ impl Gossip {
             high: low.saturating_add(1_000),
         };
         let is_other_member = |id| {
-            let facts = self.facts.as_ref();
-            id != self.local.id && facts.is_some_and(|facts| facts.current.contains(id))
+            let ring_state = self.ring_state.as_ref();
+            id != self.local.id
+                && ring_state.is_some_and(|ring_state| ring_state.current.contains(id))
         };
         let measured = self.clocks.measured.iter();
         let others = measured.filter(|(id, _)| is_other_member(**id));

@@ -59,7 +59,10 @@ impl Gossip {
     }
 
     pub(super) fn note_other_cluster(&mut self, header: &Header) {
-        let ours = self.facts.as_ref().map(|facts| facts.cluster_id);
+        let ours = self
+            .ring_state
+            .as_ref()
+            .map(|ring_state| ring_state.cluster_id);
         if ours.is_some() && header.cluster_id.is_some() && ours != header.cluster_id {
             self.push(Event::OtherCluster {
                 address: header.address.clone(),

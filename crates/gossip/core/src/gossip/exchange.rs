@@ -25,8 +25,9 @@ impl Gossip {
     /// # Errors
     /// [`Error::WrongClusterName`], [`Error::WrongClusterId`], [`Error::NewerFormat`],
     /// [`Error::Outdated`], [`Error::IdConflict`], [`Error::MemberLeft`] or [`Error::LostMemory`]
-    /// for a peer that may not communicate with this node; [`Error::BadFacts`] or
-    /// [`Error::FactsDisagree`] for invalid facts. Send the peer the [`refusal`](Error::refusal).
+    /// for a peer that may not communicate with this node; [`Error::BadRingState`] or
+    /// [`Error::RingStatesDisagree`] for invalid facts. Send the peer the
+    /// [`refusal`](Error::refusal).
     pub fn handle(&mut self, now: Instant, message: Message) -> Result<Option<Message>> {
         self.advance(now);
         match self.admits(message.header()) {
@@ -75,7 +76,10 @@ impl Gossip {
         Header {
             format: FORMAT_VERSION,
             cluster_name: self.config.cluster_name.clone(),
-            cluster_id: self.facts.as_ref().map(|facts| facts.cluster_id),
+            cluster_id: self
+                .ring_state
+                .as_ref()
+                .map(|ring_state| ring_state.cluster_id),
             from: self.local.id,
             generation: self.local.generation,
             heartbeat: self.confirmed_heartbeat(self.local.id),
@@ -108,7 +112,10 @@ impl Gossip {
                 theirs: header.cluster_name.clone(),
             });
         }
-        let ours = self.facts.as_ref().map(|facts| facts.cluster_id);
+        let ours = self
+            .ring_state
+            .as_ref()
+            .map(|ring_state| ring_state.cluster_id);
         if let (Some(ours), Some(theirs)) = (ours, header.cluster_id)
             && ours != theirs
         {
@@ -229,15 +236,15 @@ impl Gossip {
             spans,
             digests,
             beats: self.heartbeat_block(buckets, &sums, Some(&syn.beats)),
-            facts: self.facts_state(),
+            ring_state: self.ring_state_progress(),
             part: None,
             heard_of_receiver,
         };
 
-        if self.is_ahead_of(syn.facts) {
+        if self.is_ahead_of(syn.ring_state) {
             let sent = Message::SynAck(answer.clone()).encoded_len();
             let room = self.config.max_message_bytes.saturating_sub(sent);
-            answer.part = self.facts_for(syn.facts, room);
+            answer.part = self.ring_state_for(syn.ring_state, room);
         }
         answer
     }
@@ -248,13 +255,13 @@ impl Gossip {
             spans,
             digests,
             beats,
-            facts,
+            ring_state,
             part,
             heard_of_receiver,
         } = syn_ack;
 
         self.record_response();
-        self.receive_facts_part(header.from, part)?;
+        self.receive_ring_state_part(header.from, part)?;
         self.apply_heartbeats(&header, &beats);
         if let Some(heartbeat) = heard_of_receiver {
             self.check_own_heartbeat(header.from, heartbeat as u16);
@@ -279,7 +286,7 @@ impl Gossip {
         let unknown_there = self.known_in(&spans).filter(|id| !theirs.contains_key(id));
         let ids: Vec<NodeId> = unknown_there.chain(theirs.keys().copied()).collect();
         let wanted = self.wanted(&digests, room / WANTED_SHARE);
-        let part = self.facts_for(facts, room / PART_SHARE);
+        let part = self.ring_state_for(ring_state, room / PART_SHARE);
         let deltas = self.deltas(&ids, &theirs, room / DELTAS_SHARE);
         self.note_sent(&header, &deltas);
 
@@ -300,7 +307,7 @@ impl Gossip {
             part,
         } = ack;
 
-        self.receive_facts_part(header.from, part)?;
+        self.receive_ring_state_part(header.from, part)?;
         let unit = age_unit(header.interval);
         for delta in deltas {
             self.apply(delta, unit);

@@ -8,7 +8,7 @@
 use dynamokv_ring::NodeId;
 
 use super::Gossip;
-use crate::{ClusterFacts, Error, Header, NodeState, Result};
+use crate::{Error, Header, NodeState, Result, RingState};
 
 /// Key of the features that the node supports, separated by commas.
 pub const KEY_FEATURES: &str = "features";
@@ -21,7 +21,7 @@ impl Gossip {
 
     /// Returns the members of both rings that are not known to support a feature. O(members).
     pub fn unaware_of(&self, feature: &str) -> Vec<NodeId> {
-        let members = self.facts().map(ClusterFacts::needed).unwrap_or_default();
+        let members = self.ring_state().map(RingState::needed).unwrap_or_default();
         let unaware = members.into_iter();
         unaware.filter(|id| !self.supports(*id, feature)).collect()
     }

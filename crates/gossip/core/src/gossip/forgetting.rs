@@ -96,7 +96,7 @@ impl Gossip {
     /// seed. A cluster with a ring needs none, since its members are never forgotten.
     pub(super) fn forgotten_address(&mut self) -> Option<String> {
         let count = self.forgetting.addresses.len();
-        if count == 0 || self.facts.is_some() || !self.chance(seed_chance(self.live_count())) {
+        if count == 0 || self.ring_state.is_some() || !self.chance(seed_chance(self.live_count())) {
             return None;
         }
 
@@ -198,16 +198,17 @@ impl Gossip {
     fn sweep(&mut self) {
         // Nodes with a ring collect only when they run out of keys: earlier releases understand
         // only tombstones, and members must learn of deleted keys after a separation of any length.
-        if self.facts.is_none() {
+        if self.ring_state.is_none() {
             self.local.collect(self.forgetting.swept_version);
         }
         self.forgetting.swept_at = self.timestamp();
         self.forgetting.swept_version = self.local.version;
 
         let peers = &self.peers;
-        let facts = self.facts.as_ref();
-        let is_known =
-            |id: &NodeId| peers.contains_key(id) || facts.is_some_and(|facts| facts.in_a_ring(*id));
+        let ring_state = self.ring_state.as_ref();
+        let is_known = |id: &NodeId| {
+            peers.contains_key(id) || ring_state.is_some_and(|ring_state| ring_state.in_a_ring(*id))
+        };
         self.known_versions.retain(|id, _| is_known(id));
         self.accepted_by.retain(is_known);
         self.clocks.retain(is_known);

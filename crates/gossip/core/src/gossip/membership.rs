@@ -1,8 +1,8 @@
-//! Spreads the [`ClusterFacts`] by gossip, and connects the planning of changes to what gossip
+//! Spreads the [`RingState`] by gossip, and connects the planning of changes to what gossip
 //! knows.
 //!
 //! Peers exchange a digest of their facts. A node whose facts may be news sends them whole, in
-//! parts if they exceed a message. The receiver merges them by [`ClusterFacts::adopt`]. Each node's
+//! parts if they exceed a message. The receiver merges them by [`RingState::adopt`]. Each node's
 //! stage in the open change travels as one of its gossip keys.
 //!
 //! Invariant: a gossiped stage counts only for the exact change that its node has saved. It is
@@ -13,25 +13,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use dynamokv_ring::NodeId;
 
 use super::Gossip;
-use crate::wire::{read_facts, write_facts};
+use crate::wire::{read_ring_state, write_ring_state};
 use crate::{
-    Candidate, Change, ChangeId, ChangePlanner, ChangeView, ClusterFacts, Error, Event,
-    FactsDigest, FactsPart, FactsState, KEY_CHANGE, MembershipRequest, NodeState, PendingRequest,
-    Result, RingMembers, RingRules, StageMark, Status, WaitReason,
+    Candidate, Change, ChangeId, ChangePlanner, ChangeView, Error, Event, KEY_CHANGE,
+    MembershipRequest, NodeState, PendingRequest, Result, RingMembers, RingRules, RingState,
+    RingStateDigest, RingStatePart, RingStateProgress, StageMark, Status, WaitReason,
 };
 
 /// Facts of which only the first part has arrived.
 #[derive(Debug)]
-pub(super) struct PartialFacts {
-    digest: FactsDigest,
+pub(super) struct PartialRingState {
+    digest: RingStateDigest,
     total: u32,
     bytes: Vec<u8>,
 }
 
 impl Gossip {
     /// Returns the cluster facts, or `None` before this node was admitted to the cluster.
-    pub fn facts(&self) -> Option<&ClusterFacts> {
-        self.facts.as_ref()
+    pub fn ring_state(&self) -> Option<&RingState> {
+        self.ring_state.as_ref()
     }
 
     /// Merges facts from this node's disk, or of a cluster that it creates. Returns whether
@@ -50,9 +50,9 @@ impl Gossip {
     ///
     /// # Errors
     /// [`Error::WrongClusterName`] if the configuration has another name; otherwise as for
-    /// [`ClusterFacts::merge`].
-    pub fn set_facts(&mut self, facts: ClusterFacts) -> Result<bool> {
-        self.merge_facts(facts, |known, facts| known.merge(facts))
+    /// [`RingState::merge`].
+    pub fn set_ring_state(&mut self, ring_state: RingState) -> Result<bool> {
+        self.merge_ring_state(ring_state, |known, ring_state| known.merge(ring_state))
     }
 
     /// Sets the rules that changes follow from now on. All nodes must have the same.
@@ -62,7 +62,7 @@ impl Gossip {
 
     /// Returns the open membership change.
     pub fn open_change(&self) -> Option<&Change> {
-        self.facts.as_ref()?.open.as_ref()
+        self.ring_state.as_ref()?.open.as_ref()
     }
 
     /// Returns the membership change that this node should propose now, if any: see [`ChangePlanner`].
@@ -113,7 +113,7 @@ impl Gossip {
         me: NodeId,
         planned: Option<Change>,
     ) -> Option<Change> {
-        let current = &planner.facts.current;
+        let current = &planner.ring_state.current;
         let ordered = (self.rules.replicas)(self).filter(|_| !self.held.replicas);
         let coming = planned.as_ref().map_or(current, |change| &change.target);
         let ordered = self.replicas_of_removal().or(ordered);
@@ -122,7 +122,7 @@ impl Gossip {
             return planned;
         };
 
-        let is_due = planner.facts.open.is_none() && planner.proposer() == Some(me);
+        let is_due = planner.ring_state.open.is_none() && planner.proposer() == Some(me);
         let unchanged = || {
             let target = RingMembers {
                 number: current.number.checked_add(1)?,
@@ -198,16 +198,16 @@ impl Gossip {
     /// Returns the ring members after the next change, if nothing else happens: with all requests
     /// that can be granted. `None` if there are none, or before this node was admitted.
     pub fn next_members(&self) -> Option<RingMembers> {
-        let mut facts = self.facts.clone()?;
-        if let Some(open) = facts.open_id() {
-            facts.finish(open).ok()?;
+        let mut ring_state = self.ring_state.clone()?;
+        if let Some(open) = ring_state.open_id() {
+            ring_state.finish(open).ok()?;
         }
 
         let candidates = self.candidates();
         let left = self.gone();
         let change = |remove: &BTreeSet<NodeId>| {
             let planner = ChangePlanner {
-                facts: &facts,
+                ring_state: &ring_state,
                 candidates: &candidates,
                 remove,
                 left: &left,
@@ -246,7 +246,7 @@ impl Gossip {
 
     fn with_planner<R>(&self, look: impl FnOnce(ChangePlanner<'_>) -> R) -> Option<R> {
         Some(look(ChangePlanner {
-            facts: self.facts.as_ref()?,
+            ring_state: self.ring_state.as_ref()?,
             candidates: &self.candidates(),
             remove: &self.removals(),
             left: &self.gone(),
@@ -256,13 +256,13 @@ impl Gossip {
     /// Opens a change that this node proposes.
     ///
     /// # Errors
-    /// [`Error::BadFacts`] if this node was not admitted yet, another change is open, or the change
-    /// does not fit the facts.
+    /// [`Error::BadRingState`] if this node was not admitted yet, another change is open, or the
+    /// change does not fit the facts.
     pub fn open(&mut self, change: Change) -> Result<()> {
-        let facts = self.facts.as_mut().ok_or(Error::BadFacts {
+        let ring_state = self.ring_state.as_mut().ok_or(Error::BadRingState {
             reason: "this node was not admitted to the cluster yet",
         })?;
-        facts.open(change)
+        ring_state.open(change)
     }
 
     /// Finishes the open change: its target becomes the current ring, and the nodes that it removed
@@ -272,9 +272,12 @@ impl Gossip {
     /// [`Error::ChangeNotOpen`] if another change or none is open.
     pub fn finish(&mut self, change: ChangeId) -> Result<()> {
         let not_awaited = self.not_awaited();
-        let facts = self.facts.as_mut().ok_or(Error::ChangeNotOpen { change })?;
-        let removed = facts.open.as_ref().map(|open| open.removing.clone());
-        facts.finish(change)?;
+        let ring_state = self
+            .ring_state
+            .as_mut()
+            .ok_or(Error::ChangeNotOpen { change })?;
+        let removed = ring_state.open.as_ref().map(|open| open.removing.clone());
+        ring_state.finish(change)?;
         self.record_decided_removals(&not_awaited);
         for id in removed.unwrap_or_default() {
             self.mark_left(id, self.config.left_lifetime);
@@ -317,10 +320,10 @@ impl Gossip {
     /// Returns the digest that tells peers which facts this node has. A digest does not tell twins
     /// apart. So while a member is in a twin, the digest omits the open change, which makes peers
     /// send theirs.
-    fn known_digest(&self) -> Option<FactsDigest> {
-        let facts = self.facts.as_ref()?;
-        let digest = facts.digest();
-        let Some(open) = &facts.open else {
+    fn known_digest(&self) -> Option<RingStateDigest> {
+        let ring_state = self.ring_state.as_ref()?;
+        let digest = ring_state.digest();
+        let Some(open) = &ring_state.open else {
             return Some(digest);
         };
 
@@ -328,47 +331,51 @@ impl Gossip {
         let fingerprint = open.fingerprint();
         let has_twin = self.members().any(|state| {
             state.is_in_twin_of(id, fingerprint)
-                && facts.current.contains(state.id)
+                && ring_state.current.contains(state.id)
                 && !open.removing.contains(&state.id)
         });
-        Some(FactsDigest {
+        Some(RingStateDigest {
             open: digest.open.filter(|_| !has_twin),
             ..digest
         })
     }
 
-    pub(super) fn facts_state(&self) -> FactsState {
-        FactsState {
+    pub(super) fn ring_state_progress(&self) -> RingStateProgress {
+        RingStateProgress {
             known: self.known_digest(),
             partial: self
-                .partial_facts
+                .partial_ring_state
                 .as_ref()
                 .map(|begun| (begun.digest, size_of_part(&begun.bytes))),
         }
     }
 
-    pub(super) fn is_ahead_of(&self, theirs: FactsState) -> bool {
-        let facts = self.facts.as_ref();
-        facts.is_some_and(|facts| facts.digest().is_news_for(theirs.known))
+    pub(super) fn is_ahead_of(&self, theirs: RingStateProgress) -> bool {
+        let ring_state = self.ring_state.as_ref();
+        ring_state.is_some_and(|ring_state| ring_state.digest().is_news_for(theirs.known))
     }
 
     /// Returns the next part of the facts, at most `bytes_max` bytes, if the peer does not have
     /// them.
-    pub(super) fn facts_for(&self, theirs: FactsState, bytes_max: usize) -> Option<FactsPart> {
-        let facts = self.facts.as_ref()?;
+    pub(super) fn ring_state_for(
+        &self,
+        theirs: RingStateProgress,
+        bytes_max: usize,
+    ) -> Option<RingStatePart> {
+        let ring_state = self.ring_state.as_ref()?;
         if !self.is_ahead_of(theirs) {
             return None;
         }
 
-        let digest = facts.digest();
-        let whole = write_facts(facts);
+        let digest = ring_state.digest();
+        let whole = write_ring_state(ring_state);
         let begun = theirs.partial.filter(|(partial, _)| *partial == digest);
         let offset = begun.map_or(0, |(_, bytes)| bytes as usize);
         let rest = whole.get(offset..).unwrap_or_default();
 
         // The fields around the bytes need space too.
         let room = bytes_max.checked_sub(PART_OVERHEAD)?;
-        Some(FactsPart {
+        Some(RingStatePart {
             digest,
             total: size_of_part(&whole),
             offset: size_of_part(whole.get(..offset).unwrap_or_default()),
@@ -380,24 +387,24 @@ impl Gossip {
     }
 
     /// Stores a part of the facts, and merges them when they are complete.
-    pub(super) fn receive_facts_part(
+    pub(super) fn receive_ring_state_part(
         &mut self,
         from: NodeId,
-        part: Option<FactsPart>,
+        part: Option<RingStatePart>,
     ) -> Result<()> {
         let Some(part) = part else { return Ok(()) };
-        if part.total > FACTS_BYTES_MAX {
-            return Err(Error::BadFacts {
+        if part.total > RING_STATE_BYTES_MAX {
+            return Err(Error::BadRingState {
                 reason: "more than 32 MiB",
             });
         }
         if !part.digest.is_news_for(self.known_digest()) {
-            self.partial_facts = None;
+            self.partial_ring_state = None;
             return Ok(());
         }
 
         // Append the part if it continues what has arrived of the same facts.
-        let begun = self.partial_facts.take();
+        let begun = self.partial_ring_state.take();
         let begun = begun.filter(|begun| begun.digest == part.digest && begun.total == part.total);
         let mut bytes = begun.map_or_else(Vec::new, |begun| begun.bytes);
         if part.offset as usize == bytes.len() {
@@ -406,7 +413,7 @@ impl Gossip {
         if bytes.len() < part.total as usize {
             let digest = part.digest;
             let total = part.total;
-            self.partial_facts = Some(PartialFacts {
+            self.partial_ring_state = Some(PartialRingState {
                 digest,
                 total,
                 bytes,
@@ -414,56 +421,56 @@ impl Gossip {
             return Ok(());
         }
 
-        self.adopt_facts(from, read_facts(&bytes)?)
+        self.adopt_ring_state(from, read_ring_state(&bytes)?)
     }
 
     /// Merges the facts of a peer, as far as that peer is trusted with them.
-    fn adopt_facts(&mut self, from: NodeId, facts: ClusterFacts) -> Result<()> {
+    fn adopt_ring_state(&mut self, from: NodeId, ring_state: RingState) -> Result<()> {
         let fenced = self.removals();
         let me = self.local.id;
         let mark = self.local.stage_mark();
-        let ignores_change = match &self.facts {
-            Some(own) => self.is_chosen() && own.current.number == facts.current.number,
-            None => !facts.current.contains(from),
+        let ignores_change = match &self.ring_state {
+            Some(own) => self.is_chosen() && own.current.number == ring_state.current.number,
+            None => !ring_state.current.contains(from),
         };
-        let facts = if ignores_change {
-            facts.without_open()
+        let ring_state = if ignores_change {
+            ring_state.without_open()
         } else {
-            facts
+            ring_state
         };
 
-        let changed = self.merge_facts(facts, |known, facts| {
-            known.adopt(me, facts, from, &fenced, mark)
+        let changed = self.merge_ring_state(ring_state, |known, ring_state| {
+            known.adopt(me, ring_state, from, &fenced, mark)
         })?;
         if changed {
-            self.push(Event::FactsChanged);
+            self.push(Event::RingStateChanged);
             self.relay_removals();
         }
         Ok(())
     }
 
-    fn merge_facts(
+    fn merge_ring_state(
         &mut self,
-        facts: ClusterFacts,
-        merge: impl FnOnce(&mut ClusterFacts, &ClusterFacts) -> Result<bool>,
+        ring_state: RingState,
+        merge: impl FnOnce(&mut RingState, &RingState) -> Result<bool>,
     ) -> Result<bool> {
-        if facts.cluster_name != self.config.cluster_name {
+        if ring_state.cluster_name != self.config.cluster_name {
             return Err(Error::WrongClusterName {
                 ours: self.config.cluster_name.clone(),
-                theirs: facts.cluster_name,
+                theirs: ring_state.cluster_name,
             });
         }
 
-        let Some(known) = &mut self.facts else {
-            facts.validate()?;
-            self.facts = Some(facts);
+        let Some(known) = &mut self.ring_state else {
+            ring_state.validate()?;
+            self.ring_state = Some(ring_state);
             self.withdraw_superseded();
             return Ok(true);
         };
 
         let finishing = known.open.as_ref().map(|open| open.target.number);
         let removing = known.open.as_ref().map(|open| open.removing.clone());
-        let changed = merge(known, &facts)?;
+        let changed = merge(known, &ring_state)?;
         // Other nodes finished the change that was open here, or a later one.
         let current = &known.current;
         if finishing.is_some_and(|number| current.number >= number) {
@@ -481,7 +488,10 @@ impl Gossip {
     /// Withdraws the acknowledgement of a change that lost to a competing one, before this node
     /// sends anything else.
     pub(super) fn withdraw_superseded(&mut self) {
-        let open = self.facts.as_ref().and_then(|facts| facts.open.as_ref());
+        let open = self
+            .ring_state
+            .as_ref()
+            .and_then(|ring_state| ring_state.open.as_ref());
         let (Some(open), Some(mark)) = (open, self.local.stage_mark()) else {
             return;
         };
@@ -501,5 +511,5 @@ fn size_of_part(bytes: &[u8]) -> u32 {
 /// Number of rounds after the start of this node within which it may not have heard from all others
 /// yet.
 const MEETING_ROUNDS: u32 = 30;
-const FACTS_BYTES_MAX: u32 = 32 << 20;
+const RING_STATE_BYTES_MAX: u32 = 32 << 20;
 const PART_OVERHEAD: usize = 32;

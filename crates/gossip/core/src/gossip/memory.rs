@@ -7,7 +7,7 @@ use std::time::Instant;
 use dynamokv_ring::NodeId;
 
 use super::Gossip;
-use crate::{ClusterFacts, Message, Outgoing};
+use crate::{Message, Outgoing, RingState};
 
 /// A node as another node remembers it across its own restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,7 +121,7 @@ impl Gossip {
     }
 
     fn members_to_meet(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let needed = self.facts.as_ref().map(ClusterFacts::needed);
+        let needed = self.ring_state.as_ref().map(RingState::needed);
         let removals = self.removals();
         let others = needed.unwrap_or_default().into_iter();
         others.filter(move |id| *id != self.local.id && !removals.contains(id))
@@ -171,8 +171,8 @@ impl Gossip {
     }
 
     fn unmet_members(&self) -> impl Iterator<Item = &RememberedNode> {
-        let facts: Option<&ClusterFacts> = self.facts.as_ref();
-        let in_a_ring = move |id| facts.is_some_and(|facts| facts.in_a_ring(id));
+        let ring_state: Option<&RingState> = self.ring_state.as_ref();
+        let in_a_ring = move |id| ring_state.is_some_and(|ring_state| ring_state.in_a_ring(id));
         self.unmet.values().filter(move |unmet| {
             let id = unmet.node.id;
             in_a_ring(id) && !self.left.contains_key(&id) && !self.peers.contains_key(&id)

@@ -17,7 +17,7 @@ use dynamokv_ring::{NodeId, PartitionRing, Placement};
 
 use super::Gossip;
 use crate::change_planner::removable;
-use crate::{ClusterFacts, Error, Event, KEY_LEARNER, KEY_REMOVE, Result, format_ids, parse_ids};
+use crate::{Error, Event, KEY_LEARNER, KEY_REMOVE, Result, RingState, format_ids, parse_ids};
 
 /// Returns whether most owners of one of the partitions of `id` are among `removed`.
 fn loses_owners(ring: &dyn Placement, id: NodeId, removed: &BTreeSet<NodeId>) -> bool {
@@ -44,9 +44,9 @@ impl Gossip {
     ///
     /// # Errors
     /// [`Error::OwnNode`] for this node, [`Error::UnknownNode`] for an unknown one,
-    /// [`Error::BadFacts`] before this node was admitted, [`Error::NoMajority`] if too few members
-    /// would remain, [`Error::OwnersLost`] if data that needs most of its owners would lose them,
-    /// [`Error::TooLong`] for more than about 240 requests at once.
+    /// [`Error::BadRingState`] before this node was admitted, [`Error::NoMajority`] if too few
+    /// members would remain, [`Error::OwnersLost`] if data that needs most of its owners would lose
+    /// them, [`Error::TooLong`] for more than about 240 requests at once.
     pub fn request_removal(&mut self, id: NodeId) -> Result<()> {
         self.ask_to_remove(id, false)
     }
@@ -72,7 +72,7 @@ impl Gossip {
 
     fn ask_to_remove(&mut self, id: NodeId, without_majority: bool) -> Result<()> {
         // A node outside the rings has no data to move, and has left at once.
-        if self.facts.is_some() && !self.in_a_ring(id) && self.peers.contains_key(&id) {
+        if self.ring_state.is_some() && !self.in_a_ring(id) && self.peers.contains_key(&id) {
             self.mark_left(id, self.config.left_lifetime);
             return Ok(());
         }
@@ -91,12 +91,12 @@ impl Gossip {
         if nodes.contains(&self.local.id) {
             return Err(Error::OwnNode { id: self.local.id });
         }
-        let Some(facts) = &self.facts else {
-            return Err(Error::BadFacts {
+        let Some(ring_state) = &self.ring_state else {
+            return Err(Error::BadRingState {
                 reason: "this node was not admitted to the cluster yet",
             });
         };
-        if let Some(&id) = nodes.iter().find(|id| !facts.in_a_ring(**id)) {
+        if let Some(&id) = nodes.iter().find(|id| !ring_state.in_a_ring(**id)) {
             return Err(Error::UnknownNode { id });
         }
 
@@ -106,7 +106,7 @@ impl Gossip {
             removals.unconditional.clone_from(&removals.asked);
         }
 
-        let members = &facts.current;
+        let members = &ring_state.current;
         // A learner may lack data, so it counts as a lost owner too.
         let lost = &removals.asked | &self.learners();
         let rings = self.guarded_rings(&lost);
@@ -151,16 +151,23 @@ impl Gossip {
 
     /// Returns the rings in which data could lose the majority of owners that it needs with `lost`.
     fn guarded_rings(&self, lost: &BTreeSet<NodeId>) -> Vec<PartitionRing> {
-        let Some(facts) = &self.facts else {
+        let Some(ring_state) = &self.ring_state else {
             return Vec::new();
         };
-        let is_harmless =
-            lost.len() < 2 && facts.current.replicas.min(facts.current.members.len()) > 1;
+        let is_harmless = lost.len() < 2
+            && ring_state
+                .current
+                .replicas
+                .min(ring_state.current.members.len())
+                > 1;
         if is_harmless || !(self.rules.needs_most_owners)(self) {
             return Vec::new();
         }
         // Gossip accepts only facts whose rings can be built.
-        let rings = [facts.current_ring().ok(), facts.next_ring().ok().flatten()];
+        let rings = [
+            ring_state.current_ring().ok(),
+            ring_state.next_ring().ok().flatten(),
+        ];
         rings.into_iter().flatten().collect()
     }
 
@@ -174,7 +181,7 @@ impl Gossip {
     /// Returns the nodes whose removal was requested, as far as this node knows.
     pub fn removals(&self) -> BTreeSet<NodeId> {
         // Without a ring, the key is the program's.
-        let requests = self.facts.as_ref().and(self.local.value(KEY_REMOVE));
+        let requests = self.ring_state.as_ref().and(self.local.value(KEY_REMOVE));
         Removals::of(requests).asked
     }
 
@@ -203,14 +210,17 @@ impl Gossip {
     /// for them.
     pub(super) fn not_awaited(&self) -> BTreeSet<NodeId> {
         let removals = self.removals();
-        let Some(facts) = self.facts.as_ref().filter(|_| !removals.is_empty()) else {
+        let Some(ring_state) = self.ring_state.as_ref().filter(|_| !removals.is_empty()) else {
             return BTreeSet::new();
         };
 
         // Find the removals that every remaining node repeats, apart from an absent minority.
-        let mut needed = facts.needed();
+        let mut needed = ring_state.needed();
         let absent = self.absent();
-        if facts.current.keeps_majority_without(&(&absent | &removals)) {
+        if ring_state
+            .current
+            .keeps_majority_without(&(&absent | &removals))
+        {
             needed.retain(|id| !absent.contains(id));
         }
         let fenced = needed
@@ -219,11 +229,15 @@ impl Gossip {
             .fold(removals.clone(), |fenced, theirs| &fenced & &theirs);
 
         // Keep those that leave a majority of the members, and of each partition's owners.
-        let removing = facts.open.iter().flat_map(|open| &open.removing).copied();
+        let removing = ring_state
+            .open
+            .iter()
+            .flat_map(|open| &open.removing)
+            .copied();
         let removing: BTreeSet<NodeId> = removing.collect();
         let gone = &self.gone() | &removing;
         let granted = &fenced - &self.held_removals(&removals);
-        &removable(&facts.current, &(&fenced | &removing), &gone) & &granted
+        &removable(&ring_state.current, &(&fenced | &removing), &gone) & &granted
     }
 
     /// Marks these removals as decided, since a change went on without the nodes by a majority of
@@ -240,7 +254,7 @@ impl Gossip {
     /// Repeats the removal requests of the other nodes, and drops those that are done. A node that
     /// was forgotten while it entered a ring is removed from it again.
     pub(super) fn relay_removals(&mut self) {
-        if self.facts.is_none() {
+        if self.ring_state.is_none() {
             return;
         }
         self.relay_joint_removal();
@@ -305,11 +319,11 @@ impl Gossip {
     /// longer in a ring. If each half of a cluster has removed the other one, neither accepts that
     /// it was removed itself, so that both continue. O(members).
     pub(super) fn has_removed(&self, address: &str) -> bool {
-        let is_member = |facts: &&ClusterFacts| facts.current.contains(self.local.id);
-        let Some(facts) = self.facts.as_ref().filter(is_member) else {
+        let is_member = |ring_state: &&RingState| ring_state.current.contains(self.local.id);
+        let Some(ring_state) = self.ring_state.as_ref().filter(is_member) else {
             return false;
         };
-        let mut members = facts.needed().into_iter();
+        let mut members = ring_state.needed().into_iter();
         !self.left.is_empty() && !members.any(|id| self.last_address_of(id) == Some(address))
     }
 
@@ -319,9 +333,9 @@ impl Gossip {
     }
 
     pub(super) fn in_a_ring(&self, id: NodeId) -> bool {
-        self.facts
+        self.ring_state
             .as_ref()
-            .is_some_and(|facts: &ClusterFacts| facts.in_a_ring(id))
+            .is_some_and(|ring_state: &RingState| ring_state.in_a_ring(id))
     }
 }
 

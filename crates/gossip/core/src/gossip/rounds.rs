@@ -219,7 +219,7 @@ impl Gossip {
             view: sums.iter().fold(0, |whole, sums| whole ^ sums.view),
             buckets: sums.iter().map(|sums| fold(sums.view)).collect(),
             beats: self.heartbeat_block(buckets, &sums, None),
-            facts: self.facts_state(),
+            ring_state: self.ring_state_progress(),
         }
     }
 }

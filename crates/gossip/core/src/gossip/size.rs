@@ -27,12 +27,12 @@ impl Gossip {
 
     /// Returns the members of the coming ring that are not to be removed.
     fn remaining_members(&self) -> BTreeSet<NodeId> {
-        let Some(facts) = &self.facts else {
+        let Some(ring_state) = &self.ring_state else {
             return BTreeSet::new();
         };
         let coming = self
             .open_change()
-            .map_or(&facts.current, |open| &open.target);
+            .map_or(&ring_state.current, |open| &open.target);
         &coming.ids().collect() - &self.removals()
     }
 

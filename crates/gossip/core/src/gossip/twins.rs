@@ -23,13 +23,13 @@ impl Gossip {
     /// Returns the twin of a node, if one is in a ring. O(members * log nodes).
     #[doc(hidden)]
     pub fn twin_of(&self, id: NodeId) -> Option<Twin> {
-        let facts = self.facts.as_ref()?;
+        let ring_state = self.ring_state.as_ref()?;
         let address = self.member(id)?.profile.address.as_str();
         let name = self.configured_name(id);
 
-        let coming = facts.open.iter().flat_map(|open| open.target.ids());
-        let coming = coming.filter(|other| !facts.current.contains(*other));
-        let mut twins = facts.current.ids().chain(coming).filter(|other| {
+        let coming = ring_state.open.iter().flat_map(|open| open.target.ids());
+        let coming = coming.filter(|other| !ring_state.current.contains(*other));
+        let mut twins = ring_state.current.ids().chain(coming).filter(|other| {
             *other != id
                 && self.last_address_of(*other) == Some(address)
                 && (name.is_none() || name == self.configured_name(*other))
@@ -39,7 +39,7 @@ impl Gossip {
         Some(Twin {
             member,
             is_former_self: twins.next().is_none()
-                && facts.current.contains(member)
+                && ring_state.current.contains(member)
                 && name == self.configured_name(member),
         })
     }

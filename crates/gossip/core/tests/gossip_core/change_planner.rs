@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
 use dynamokv_gossip_core::{
-    Candidate, Change, ChangePlanner, ClusterFacts, MembershipRequest, PendingRequest, Status,
+    Candidate, Change, ChangePlanner, MembershipRequest, PendingRequest, RingState, Status,
     WaitReason,
 };
 use dynamokv_ring::{Member, NodeId};
 use proptest::prelude::*;
 
-fn facts(members: &BTreeSet<u64>) -> ClusterFacts {
-    let mut facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(NodeId(0))).unwrap();
-    facts.current.members = members.iter().map(|id| Member::new(NodeId(*id))).collect();
-    facts
+fn ring_state(members: &BTreeSet<u64>) -> RingState {
+    let mut ring_state = RingState::bootstrap(1, "test", 8, 3, Member::new(NodeId(0))).unwrap();
+    ring_state.current.members = members.iter().map(|id| Member::new(NodeId(*id))).collect();
+    ring_state
 }
 
 fn candidate(id: u64, status: Status, live: bool) -> Candidate {
@@ -34,22 +34,22 @@ fn replacement(id: u64, dead: u64) -> Candidate {
 }
 
 fn propose(
-    facts: &ClusterFacts,
+    ring_state: &RingState,
     me: NodeId,
     candidates: &[Candidate],
     remove: &BTreeSet<NodeId>,
 ) -> Option<Change> {
-    planner(facts, candidates, remove).change(me)
+    planner(ring_state, candidates, remove).change(me)
 }
 
 fn planner<'a>(
-    facts: &'a ClusterFacts,
+    ring_state: &'a RingState,
     candidates: &'a [Candidate],
     remove: &'a BTreeSet<NodeId>,
 ) -> ChangePlanner<'a> {
     const NOBODY: &BTreeSet<NodeId> = &BTreeSet::new();
     ChangePlanner {
-        facts,
+        ring_state,
         candidates,
         remove,
         left: NOBODY,
@@ -108,7 +108,7 @@ proptest! {
         nodes in proptest::collection::vec((status(), any::<bool>()), 8),
         remove in proptest::collection::btree_set(0u64..8, 0..3),
     ) {
-        let facts = facts(&members);
+        let ring_state = ring_state(&members);
         let asked: BTreeSet<NodeId> = remove.into_iter().map(NodeId).collect();
         let remove = &asked - &unremovable(&members, &asked);
         let candidates: Vec<Candidate> = nodes
@@ -119,7 +119,7 @@ proptest! {
         let is_live = |id: u64| nodes[id as usize].1;
         let proposers: Vec<u64> = (0..8)
             .filter(|id| is_live(*id))
-            .filter(|id| propose(&facts, NodeId(*id), &candidates, &asked).is_some())
+            .filter(|id| propose(&ring_state, NodeId(*id), &candidates, &asked).is_some())
             .collect();
         prop_assert!(proposers.len() <= 1, "{proposers:?}");
 
@@ -144,20 +144,20 @@ proptest! {
         prop_assert_eq!(proposers.first(), able.filter(|_| due));
 
         if let Some(proposer) = proposers.first() {
-            let change = propose(&facts, NodeId(*proposer), &candidates, &asked).unwrap();
+            let change = propose(&ring_state, NodeId(*proposer), &candidates, &asked).unwrap();
             prop_assert_eq!(ids(&change), target);
             let removing: Vec<u64> = change.removing.iter().map(|id| id.0).collect();
             let expected: Vec<u64> =
                 members.iter().copied().filter(|id| remove.contains(&NodeId(*id))).collect();
             prop_assert_eq!(removing, expected);
-            let mut opened = facts.clone();
+            let mut opened = ring_state.clone();
             opened.open(change.clone()).unwrap();
             prop_assert_eq!(propose(&opened, NodeId(*proposer), &candidates, &asked), None);
 
             // A granted request waits for the proposer, and a refused one keeps waiting.
             let granted = Some(WaitReason::Proposal(NodeId(*proposer)));
             let left = waits(planner(&opened, &candidates, &asked));
-            for (node, request, wait) in waits(planner(&facts, &candidates, &asked)) {
+            for (node, request, wait) in waits(planner(&ring_state, &candidates, &asked)) {
                 let still = left.iter().any(|(other, ..)| *other == node);
                 prop_assert_eq!(wait == granted, !still, "{} wants to {}: {:?}", node, request, wait);
             }
@@ -167,7 +167,7 @@ proptest! {
             prop_assert!(again.is_none() || remove != asked, "granted at once");
         } else {
             let granted = |(_, _, wait): (u64, MembershipRequest, Option<WaitReason>)| matches!(wait, Some(WaitReason::Proposal(_)));
-            let due = waits(planner(&facts, &candidates, &asked)).into_iter().any(granted);
+            let due = waits(planner(&ring_state, &candidates, &asked)).into_iter().any(granted);
             prop_assert!(!due || target.is_empty(), "nothing is granted without a proposal");
         }
     }
@@ -175,24 +175,24 @@ proptest! {
 
 #[test]
 fn a_new_weight_of_a_live_member_is_a_change() {
-    let facts = facts(&BTreeSet::from([1, 2]));
+    let ring_state = ring_state(&BTreeSet::from([1, 2]));
     let mut heavy = candidate(2, Status::Up, true);
     heavy.member.weight = NonZeroU32::new(300).unwrap();
     let candidates = [candidate(1, Status::Up, true), heavy.clone()];
-    let change = propose(&facts, NodeId(1), &candidates, &BTreeSet::new()).unwrap();
+    let change = propose(&ring_state, NodeId(1), &candidates, &BTreeSet::new()).unwrap();
     assert_eq!(change.target.member(NodeId(2)), Some(&heavy.member));
 
     heavy.live = false;
     let candidates = [candidate(1, Status::Up, true), heavy];
     assert_eq!(
-        propose(&facts, NodeId(1), &candidates, &BTreeSet::new()),
+        propose(&ring_state, NodeId(1), &candidates, &BTreeSet::new()),
         None
     );
 }
 
 #[test]
 fn a_dead_node_is_replaced_in_one_change() {
-    let facts = facts(&BTreeSet::from([1, 2, 3]));
+    let ring_state = ring_state(&BTreeSet::from([1, 2, 3]));
     let mut candidates = vec![
         candidate(1, Status::Up, true),
         candidate(2, Status::Up, true),
@@ -201,7 +201,7 @@ fn a_dead_node_is_replaced_in_one_change() {
     ];
     let request = MembershipRequest::Replace(NodeId(3));
     let none = BTreeSet::new();
-    let alive = planner(&facts, &candidates, &none);
+    let alive = planner(&ring_state, &candidates, &none);
     assert_eq!(
         waits(alive),
         [(9, request, Some(WaitReason::StillLive(NodeId(3))))]
@@ -210,7 +210,7 @@ fn a_dead_node_is_replaced_in_one_change() {
     assert_eq!(alive.replaced(NodeId(1)), []);
 
     candidates[2].live = false;
-    let dead = planner(&facts, &candidates, &none);
+    let dead = planner(&ring_state, &candidates, &none);
     assert_eq!(
         waits(dead),
         [(9, request, Some(WaitReason::Removal(NodeId(3))))]
@@ -220,7 +220,7 @@ fn a_dead_node_is_replaced_in_one_change() {
     assert_eq!(dead.replaced(NodeId(2)), [], "not its turn");
 
     let remove = BTreeSet::from([NodeId(3)]);
-    let fenced = planner(&facts, &candidates, &remove);
+    let fenced = planner(&ring_state, &candidates, &remove);
     assert_eq!(fenced.replaced(NodeId(1)), [], "already requested");
     let change = fenced.change(NodeId(1)).unwrap();
     assert_eq!(ids(&change), [1, 2, 9]);
@@ -229,7 +229,7 @@ fn a_dead_node_is_replaced_in_one_change() {
 
 #[test]
 fn only_a_known_or_removed_node_can_be_replaced() {
-    let facts = facts(&BTreeSet::from([1, 2]));
+    let ring_state = ring_state(&BTreeSet::from([1, 2]));
     let candidates = [
         candidate(1, Status::Up, true),
         candidate(2, Status::Up, true),
@@ -237,7 +237,7 @@ fn only_a_known_or_removed_node_can_be_replaced() {
     ];
     let none = BTreeSet::new();
     let left = BTreeSet::from([NodeId(7)]);
-    let unknown = planner(&facts, &candidates, &none);
+    let unknown = planner(&ring_state, &candidates, &none);
     let request = MembershipRequest::Replace(NodeId(7));
     assert_eq!(
         waits(unknown),
@@ -255,7 +255,7 @@ fn only_a_known_or_removed_node_can_be_replaced() {
 
 #[test]
 fn all_requests_go_into_one_change_and_later_ones_wait() {
-    let mut facts = facts(&BTreeSet::from([1, 2, 3, 4, 5]));
+    let mut ring_state = ring_state(&BTreeSet::from([1, 2, 3, 4, 5]));
     let mut heavy = candidate(2, Status::Up, true);
     heavy.member.weight = NonZeroU32::new(300).unwrap();
     let mut candidates = vec![
@@ -269,7 +269,7 @@ fn all_requests_go_into_one_change_and_later_ones_wait() {
         replacement(8, 5),
     ];
     let remove = BTreeSet::from([NodeId(4), NodeId(5)]);
-    let change = planner(&facts, &candidates, &remove)
+    let change = planner(&ring_state, &candidates, &remove)
         .change(NodeId(1))
         .unwrap();
     assert_eq!(ids(&change), [1, 2, 6, 8]);
@@ -277,7 +277,7 @@ fn all_requests_go_into_one_change_and_later_ones_wait() {
     assert_eq!(change.target.member(NodeId(2)), Some(&heavy.member));
 
     let open = change.id();
-    facts.open(change).unwrap();
+    ring_state.open(change).unwrap();
     candidates[0].member.zone = "east".into();
     candidates[1].status = Status::Leaving;
     candidates.push(candidate(9, Status::Joining, true));
@@ -290,15 +290,15 @@ fn all_requests_go_into_one_change_and_later_ones_wait() {
         (7, MembershipRequest::Join, Some(WaitReason::Down)),
         (9, MembershipRequest::Join, behind),
     ];
-    assert_eq!(waits(planner(&facts, &candidates, &remove)), expected);
+    assert_eq!(waits(planner(&ring_state, &candidates, &remove)), expected);
 }
 
 #[test]
 fn the_last_member_cannot_leave() {
-    let facts = facts(&BTreeSet::from([1]));
+    let ring_state = ring_state(&BTreeSet::from([1]));
     let candidates = [candidate(1, Status::Leaving, true)];
     let none = BTreeSet::new();
-    let last = planner(&facts, &candidates, &none);
+    let last = planner(&ring_state, &candidates, &none);
     assert_eq!(last.change(NodeId(1)), None);
     assert_eq!(
         waits(last),
@@ -308,12 +308,12 @@ fn the_last_member_cannot_leave() {
 
 #[test]
 fn too_many_removals_wait_unless_the_majority_is_ignored() {
-    let facts = facts(&BTreeSet::from([1, 2, 3, 4, 5]));
+    let ring_state = ring_state(&BTreeSet::from([1, 2, 3, 4, 5]));
     let candidates: Vec<Candidate> = (1..=5)
         .map(|id| candidate(id, Status::Up, id <= 2))
         .collect();
     let remove = BTreeSet::from([NodeId(3), NodeId(4), NodeId(5)]);
-    let planner = planner(&facts, &candidates, &remove);
+    let planner = planner(&ring_state, &candidates, &remove);
     let change = planner.change(NodeId(1)).unwrap();
     assert_eq!(
         (ids(&change), change.removing),
@@ -348,14 +348,14 @@ fn too_many_removals_wait_unless_the_majority_is_ignored() {
 
 #[test]
 fn a_replacement_waits_if_too_few_members_would_remain() {
-    let facts = facts(&BTreeSet::from([1, 2]));
+    let ring_state = ring_state(&BTreeSet::from([1, 2]));
     let candidates = [
         candidate(1, Status::Up, false),
         candidate(2, Status::Up, true),
         replacement(9, 1),
     ];
     let none = BTreeSet::new();
-    let planner = planner(&facts, &candidates, &none);
+    let planner = planner(&ring_state, &candidates, &none);
     assert_eq!(planner.replaced(NodeId(2)), []);
     let minority = WaitReason::Majority {
         removed: NodeId(1),
@@ -374,7 +374,7 @@ proptest! {
         members in proptest::collection::btree_set(0u64..20, 1..12),
         sides in any::<u32>(),
     ) {
-        let current = facts(&members).current;
+        let current = ring_state(&members).current;
         let side = |of: u32| -> BTreeSet<NodeId> {
             let others = members.iter().filter(|id| sides >> **id & 1 != of);
             others.map(|id| NodeId(*id)).collect()

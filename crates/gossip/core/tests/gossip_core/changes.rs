@@ -7,8 +7,8 @@ use std::time::Instant;
 use crate::support::{SECOND, address, local, machine_of};
 use crate::tier::by_tier;
 use dynamokv_gossip_core::{
-    ChangePlanner, ChangeProgress, ClusterFacts, Error, Event, Gossip, KEY_CHANGE, KEY_REMOVE,
-    KEY_REPLACES, LocalNode, Message, Refusal, Stage, StageMark, Status, WaitReason,
+    ChangePlanner, ChangeProgress, Error, Event, Gossip, KEY_CHANGE, KEY_REMOVE, KEY_REPLACES,
+    LocalNode, Message, Refusal, RingState, Stage, StageMark, Status, WaitReason,
 };
 use dynamokv_ring::{Member, NodeId, WriteRings};
 use proptest::prelude::*;
@@ -28,7 +28,7 @@ struct Node {
 struct Disk {
     status: Status,
     kv: BTreeMap<String, String>,
-    facts: Option<ClusterFacts>,
+    ring_state: Option<RingState>,
 }
 
 /// Which nodes the operator removes.
@@ -57,16 +57,16 @@ struct World {
     restored: Option<u64>,
     /// The result of each change number: two nodes never finish different changes with the same
     /// number.
-    finished: BTreeMap<u64, ClusterFacts>,
+    finished: BTreeMap<u64, RingState>,
 }
 
 impl Node {
-    fn start(local: LocalNode, facts: Option<ClusterFacts>, now: Instant) -> Self {
+    fn start(local: LocalNode, ring_state: Option<RingState>, now: Instant) -> Self {
         let mark = local.kv.get(KEY_CHANGE).map(|mark| mark.parse().unwrap());
         let progress = ChangeProgress::new(local.id, mark);
         let mut gossip = machine_of(local, &[1, 2, 3], now);
-        if let Some(facts) = facts {
-            gossip.set_facts(facts).unwrap();
+        if let Some(ring_state) = ring_state {
+            gossip.set_ring_state(ring_state).unwrap();
         }
         Node {
             gossip,
@@ -83,38 +83,45 @@ impl Node {
             kv: kept
                 .filter_map(|key| Some((key.to_owned(), state.value(key)?.to_owned())))
                 .collect(),
-            facts: self.gossip.facts().cloned(),
+            ring_state: self.gossip.ring_state().cloned(),
         }
     }
 
     /// `streams` says whether the sources of this node still send data.
     fn step(&mut self, streams: bool) -> bool {
-        let Some(facts) = self.gossip.facts().cloned() else {
+        let Some(ring_state) = self.gossip.ring_state().cloned() else {
             return false;
         };
 
         // As a real node does, name the exact change again after a restart or a twin.
         if let Some(mark) = self.progress.mark()
-            && Some(mark.change) == facts.open_id()
-            && self.gossip.set_stage(mark, facts.open.as_ref()).unwrap()
+            && Some(mark.change) == ring_state.open_id()
+            && self
+                .gossip
+                .set_stage(mark, ring_state.open.as_ref())
+                .unwrap()
         {
             return true;
         }
 
         let view = self.gossip.change_view();
-        if let Some(lost) = self.progress.lost_stage(&facts, &view) {
+        if let Some(lost) = self.progress.lost_stage(&ring_state, &view) {
             self.progress.resume(lost);
-            self.gossip.set_stage(lost, facts.open.as_ref()).unwrap();
+            self.gossip
+                .set_stage(lost, ring_state.open.as_ref())
+                .unwrap();
             return true;
         }
-        let Some(step) = self.progress.next_step(&facts, &view) else {
-            return self.settle(&facts);
+        let Some(step) = self.progress.next_step(&ring_state, &view) else {
+            return self.settle(&ring_state);
         };
         if step.stage == Stage::Streamed && !streams {
             return false;
         }
-        self.progress.entered(step, &facts, &view).unwrap();
-        self.gossip.set_stage(step, facts.open.as_ref()).unwrap();
+        self.progress.entered(step, &ring_state, &view).unwrap();
+        self.gossip
+            .set_stage(step, ring_state.open.as_ref())
+            .unwrap();
         if step.stage == Stage::Finished {
             self.gossip.finish(step.change).unwrap();
         }
@@ -122,17 +129,17 @@ impl Node {
     }
 
     /// Sets the status that follows from the ring.
-    fn settle(&mut self, facts: &ClusterFacts) -> bool {
-        let member = facts.current.contains(self.gossip.id());
+    fn settle(&mut self, ring_state: &RingState) -> bool {
+        let member = ring_state.current.contains(self.gossip.id());
         match self.gossip.local().profile.status {
             Status::Joining | Status::Replacing if member => {
                 self.gossip.set_status(Status::Up).is_ok()
             }
-            Status::Leaving if !facts.in_a_ring(self.gossip.id()) => {
+            Status::Leaving if !ring_state.in_a_ring(self.gossip.id()) => {
                 self.gossip.set_status(Status::Left).is_ok()
             }
             // It was removed before it was restored, and ends when it learns of that.
-            Status::Up if !facts.in_a_ring(self.gossip.id()) => {
+            Status::Up if !ring_state.in_a_ring(self.gossip.id()) => {
                 self.gossip.set_status(Status::Leaving).is_ok()
             }
             _ => false,
@@ -144,14 +151,17 @@ impl World {
     /// Creates members 1 to 3, and two nodes that want to join.
     fn new(seed: u64) -> Self {
         let now = Instant::now();
-        let mut facts = ClusterFacts::bootstrap(9, "test", 8, 3, Member::new(NodeId(1))).unwrap();
-        facts.current.members = (1..=3).map(|id| Member::new(NodeId(id))).collect();
+        let mut ring_state = RingState::bootstrap(9, "test", 8, 3, Member::new(NodeId(1))).unwrap();
+        ring_state.current.members = (1..=3).map(|id| Member::new(NodeId(id))).collect();
         let mut nodes = BTreeMap::new();
         for id in 1..=5 {
             let mut local = local(id, 1);
             let member = id <= 3;
             local.profile.status = if member { Status::Up } else { Status::Joining };
-            nodes.insert(id, Node::start(local, member.then(|| facts.clone()), now));
+            nodes.insert(
+                id,
+                Node::start(local, member.then(|| ring_state.clone()), now),
+            );
         }
         World {
             now,
@@ -204,8 +214,9 @@ impl World {
             return false;
         }
         let lets_go = |node: &Node| {
-            let facts = node.gossip.facts();
-            facts.is_some_and(|facts| node.progress.writes_to(facts) == WriteRings::Next)
+            let ring_state = node.gossip.ring_state();
+            ring_state
+                .is_some_and(|ring_state| node.progress.writes_to(ring_state) == WriteRings::Next)
         };
         let others = self.nodes.iter().filter(|(other, _)| **other != id);
         let streams = !others.map(|(_, node)| node).any(lets_go);
@@ -275,9 +286,9 @@ impl World {
             })
             .collect();
         let removals = node.gossip.removals();
-        let proposal = node.gossip.facts().and_then(|facts| {
+        let proposal = node.gossip.ring_state().and_then(|ring_state| {
             let wishes = ChangePlanner {
-                facts,
+                ring_state,
                 candidates: &candidates,
                 remove: &removals,
                 left: &node.gossip.left().collect(),
@@ -302,7 +313,8 @@ impl World {
         let mut again = local(id, self.node(id).gossip.local().generation + 1);
         again.profile.status = disk.status;
         again.kv = disk.kv;
-        self.nodes.insert(id, Node::start(again, disk.facts, now));
+        self.nodes
+            .insert(id, Node::start(again, disk.ring_state, now));
     }
 
     /// Copies the disk of a member, or replaces its disk by the copy.
@@ -311,7 +323,7 @@ impl World {
             return;
         }
         match self.copy.take() {
-            None if self.node(id).gossip.facts().is_some() => {
+            None if self.node(id).gossip.ring_state().is_some() => {
                 self.copy = Some((id, self.node(id).disk()));
             }
             None => {}
@@ -371,26 +383,26 @@ impl World {
             );
         }
         for node in self.nodes.values() {
-            let Some(facts) = node.gossip.facts() else {
+            let Some(ring_state) = node.gossip.ring_state() else {
                 continue;
             };
-            let plain = facts.without_open();
+            let plain = ring_state.without_open();
             let known = self
                 .finished
-                .entry(facts.current.number)
+                .entry(ring_state.current.number)
                 .or_insert_with(|| plain.clone());
             assert_eq!(*known, plain, "two targets under one number");
-            let Some(stage) = node.progress.stage(facts) else {
+            let Some(stage) = node.progress.stage(ring_state) else {
                 continue;
             };
-            for needed in facts
+            for needed in ring_state
                 .needed()
                 .into_iter()
                 .filter(|id| !self.declared.contains(&id.0) && self.restored != Some(id.0))
             {
                 let theirs = marks
                     .get(&needed)
-                    .and_then(|mark| mark.stage_of(facts.open_id().unwrap()));
+                    .and_then(|mark| mark.stage_of(ring_state.open_id().unwrap()));
                 assert!(
                     theirs >= stage.before(),
                     "{needed} is left behind: {marks:?}"
@@ -459,12 +471,12 @@ impl World {
             .iter()
             .filter(|node| node.gossip.local().profile.status == Status::Up)
             .collect();
-        let facts = members[0].gossip.facts().unwrap();
-        assert_eq!(facts.open, None, "unfinished");
+        let ring_state = members[0].gossip.ring_state().unwrap();
+        assert_eq!(ring_state.open, None, "unfinished");
         let expected: BTreeSet<NodeId> = members.iter().map(|node| node.gossip.id()).collect();
-        assert_eq!(facts.current.ids().collect::<BTreeSet<_>>(), expected);
+        assert_eq!(ring_state.current.ids().collect::<BTreeSet<_>>(), expected);
         for node in &members {
-            assert_eq!(node.gossip.facts(), Some(facts));
+            assert_eq!(node.gossip.ring_state(), Some(ring_state));
         }
         for node in &running {
             let status = node.gossip.local().profile.status;
@@ -526,8 +538,8 @@ fn a_restored_proposer_that_restarts_does_not_propose_its_change_anew() {
 fn several_nodes_join_in_one_change() {
     let mut world = World::new(1);
     world.quiet();
-    let facts = world.nodes[&1].gossip.facts().unwrap();
-    assert_eq!(facts.current.members.len(), 5);
+    let ring_state = world.nodes[&1].gossip.ring_state().unwrap();
+    assert_eq!(ring_state.current.members.len(), 5);
     world.assert_done();
 }
 
@@ -536,25 +548,25 @@ fn a_member_that_is_down_blocks_the_change_until_it_is_removed() {
     let mut world = World::new(1);
     world.dead.insert(3);
     world.quiet();
-    let facts = world.nodes[&1].gossip.facts().unwrap();
-    assert_eq!(facts.current.number, 0);
-    assert!(facts.open.is_some());
-    let target = &facts.open.as_ref().unwrap().target;
+    let ring_state = world.nodes[&1].gossip.ring_state().unwrap();
+    assert_eq!(ring_state.current.number, 0);
+    assert!(ring_state.open.is_some());
+    let target = &ring_state.open.as_ref().unwrap().target;
     // Which of the two the proposer met first is random.
     let let_in = target.ids().find(|id| id.0 > 3).unwrap();
     let newcomer = &world.nodes[&let_in.0];
     let blocked = newcomer
         .progress
-        .blocked_by(facts, &newcomer.gossip.change_view());
+        .blocked_by(ring_state, &newcomer.gossip.change_view());
     assert_eq!(blocked, [NodeId(3)]);
 
     world.declared.insert(3);
     world.node(2).gossip.request_removal(NodeId(3)).unwrap();
     world.quiet();
     world.assert_done();
-    let facts = world.nodes[&1].gossip.facts().unwrap();
-    assert!(!facts.in_a_ring(NodeId(3)));
-    assert_eq!(facts.current.members.len(), 4);
+    let ring_state = world.nodes[&1].gossip.ring_state().unwrap();
+    assert!(!ring_state.in_a_ring(NodeId(3)));
+    assert_eq!(ring_state.current.members.len(), 4);
     assert_eq!(
         world.nodes[&4].gossip.status_of(NodeId(3)),
         Some(Status::Left)
@@ -578,7 +590,7 @@ fn a_dead_node_that_blocks_a_change_can_be_replaced() {
     replacement
         .kv
         .insert(KEY_REPLACES.to_owned(), NodeId(3).to_string());
-    let facts = world.nodes[&5].gossip.facts().cloned();
+    let ring_state = world.nodes[&5].gossip.ring_state().cloned();
     let mark = world.nodes[&5].progress.mark();
     if let Some(mark) = mark {
         replacement
@@ -586,13 +598,15 @@ fn a_dead_node_that_blocks_a_change_can_be_replaced() {
             .insert(KEY_CHANGE.to_owned(), mark.to_string());
     }
     let now = world.now;
-    world.nodes.insert(5, Node::start(replacement, facts, now));
+    world
+        .nodes
+        .insert(5, Node::start(replacement, ring_state, now));
     world.declared.insert(3);
     world.quiet();
     world.assert_done();
-    let facts = world.nodes[&1].gossip.facts().unwrap();
+    let ring_state = world.nodes[&1].gossip.ring_state().unwrap();
     assert_eq!(
-        facts.current.ids().collect::<Vec<_>>(),
+        ring_state.current.ids().collect::<Vec<_>>(),
         [1, 2, 4, 5].map(NodeId)
     );
     assert_eq!(world.nodes[&5].gossip.local().profile.status, Status::Up);
@@ -614,7 +628,7 @@ fn two_halves_that_removed_each_other_both_continue() {
     insisted.unwrap();
     world.quiet();
     let node = &mut world.node(1).gossip;
-    assert_eq!(node.facts().unwrap().current.members.len(), 2);
+    assert_eq!(node.ring_state().unwrap().current.members.len(), 2);
     let refused = |node: &mut Gossip, by: u64| {
         crate::support::events(node);
         node.refused(&address(by), Refusal::MemberLeft);

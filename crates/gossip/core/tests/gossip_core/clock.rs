@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{SECOND, address, exchange, machine, syn_of};
-use dynamokv_gossip_core::{ClockCheck, ClusterFacts, Gossip};
+use dynamokv_gossip_core::{ClockCheck, Gossip, RingState};
 use dynamokv_ring::{Member, NodeId};
 use proptest::prelude::*;
 
@@ -14,12 +14,12 @@ const NOON: i64 = 1_800_000_000_000;
 /// noon by these milliseconds.
 fn members(ahead: &[i64], now: Instant) -> Vec<Gossip> {
     let ids = 1..=ahead.len() as u64;
-    let mut facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(NodeId(1))).unwrap();
-    facts.current.members = ids.clone().map(|id| Member::new(NodeId(id))).collect();
+    let mut ring_state = RingState::bootstrap(1, "test", 8, 3, Member::new(NodeId(1))).unwrap();
+    ring_state.current.members = ids.clone().map(|id| Member::new(NodeId(id))).collect();
     let all: Vec<u64> = ids.clone().collect();
     let mut nodes: Vec<Gossip> = ids.map(|id| machine(id, &all, now)).collect();
     for (node, ahead) in nodes.iter_mut().zip(ahead) {
-        node.set_facts(facts.clone()).unwrap();
+        node.set_ring_state(ring_state.clone()).unwrap();
         node.set_wall_clock(now, (NOON + ahead) as u64);
     }
     for _ in 0..2 {

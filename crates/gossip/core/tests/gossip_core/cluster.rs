@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::{Cluster, SECOND, configured, local, machine_of, small_messages};
 use crate::tier::by_tier;
-use dynamokv_gossip_core::{ClusterFacts, Event, Status};
+use dynamokv_gossip_core::{Event, RingState, Status};
 use dynamokv_ring::{Member, NodeId};
 
 #[test]
@@ -91,8 +91,8 @@ fn all_nodes_notice_a_crash_and_a_restart() {
 #[test]
 fn a_down_node_of_a_ring_stays_a_member() {
     let mut cluster = Cluster::of(5, 1);
-    let facts = ClusterFacts::bootstrap(7, "test", 8, 1, Member::new(NodeId(3))).unwrap();
-    cluster.node(3).set_facts(facts).unwrap();
+    let ring_state = RingState::bootstrap(7, "test", 8, 1, Member::new(NodeId(3))).unwrap();
+    cluster.node(3).set_ring_state(ring_state).unwrap();
     for node in cluster.nodes.values_mut() {
         node.set_forget_after(600 * SECOND).unwrap();
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use dynamokv_gossip_core::{
-    Change, ChangeProgress, ChangeView, ClusterFacts, RingMembers, Stage, StageMark,
+    Change, ChangeProgress, ChangeView, RingMembers, RingState, Stage, StageMark,
 };
 use dynamokv_ring::{Member, NodeId, Placement};
 use proptest::prelude::*;
@@ -15,7 +15,7 @@ use crate::tier::by_tier;
 /// What one node knows. The marks of a node are learned in their order, and the latest one counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Node {
-    facts: ClusterFacts,
+    ring_state: RingState,
     progress: ChangeProgress,
     /// The greatest number of marks seen of each node, and the last of them with the fingerprint of
     /// the change.
@@ -30,7 +30,7 @@ struct World {
 }
 
 struct Scenario {
-    bootstrapped: ClusterFacts,
+    bootstrapped: RingState,
     outsiders: Vec<u64>,
     rivals: Vec<Change>,
     /// This node is restored once from a copy that is older than all changes.
@@ -43,10 +43,10 @@ fn members(ids: &[u64]) -> Vec<Member> {
     ids.iter().map(|id| Member::new(NodeId(*id))).collect()
 }
 
-fn bootstrapped(ids: &[u64]) -> ClusterFacts {
-    let mut facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(NodeId(1))).unwrap();
-    facts.current.members = members(ids);
-    facts
+fn bootstrapped(ids: &[u64]) -> RingState {
+    let mut ring_state = RingState::bootstrap(1, "test", 8, 3, Member::new(NodeId(1))).unwrap();
+    ring_state.current.members = members(ids);
+    ring_state
 }
 
 fn change(proposer: u64, ids: &[u64], removing: &[u64]) -> Change {
@@ -79,7 +79,7 @@ impl Scenario {
             .ids()
             .chain(self.outsiders.iter().map(|id| NodeId(*id)));
         let node = |id| Node {
-            facts: self.bootstrapped.clone(),
+            ring_state: self.bootstrapped.clone(),
             progress: ChangeProgress::new(id, None),
             seen: BTreeMap::new(),
         };
@@ -95,7 +95,9 @@ impl Scenario {
         for rival in &self.rivals {
             let mut changed = world.clone();
             let proposer = changed.node(rival.proposer);
-            if proposer.facts.current.number == 0 && proposer.facts.open(rival.clone()).is_ok() {
+            if proposer.ring_state.current.number == 0
+                && proposer.ring_state.open(rival.clone()).is_ok()
+            {
                 next.push(changed);
             }
         }
@@ -103,7 +105,7 @@ impl Scenario {
             let mut changed = world.clone();
             changed.forgot = true;
             let node = changed.node(id);
-            node.facts.clone_from(&self.bootstrapped);
+            node.ring_state.clone_from(&self.bootstrapped);
             node.progress = ChangeProgress::new(id, None);
             let marks = node.seen.get(&id).map_or(0, |(count, _)| *count);
             node.seen = BTreeMap::from([(id, (marks + 1, None))]);
@@ -128,15 +130,15 @@ impl Scenario {
         let repeated = node
             .progress
             .mark()
-            .filter(|mark| withdrawn && node.facts.open_id() == Some(mark.change));
-        if let Some(mark) = repeated.or(node.progress.lost_stage(&node.facts, &view)) {
+            .filter(|mark| withdrawn && node.ring_state.open_id() == Some(mark.change));
+        if let Some(mark) = repeated.or(node.progress.lost_stage(&node.ring_state, &view)) {
             let mut changed = world.clone();
             let node = changed.node(id);
             node.progress.resume(mark);
             node.gossip(id, mark);
             return Some(changed);
         }
-        let step = node.progress.next_step(&node.facts, &view)?;
+        let step = node.progress.next_step(&node.ring_state, &view)?;
         if step.stage > self.last {
             return None;
         }
@@ -172,17 +174,17 @@ impl Scenario {
     /// that it needs.
     fn assert_done(&self, world: &World) {
         let done = self.rivals.iter().any(|rival| {
-            let mut facts = self.bootstrapped.clone();
-            facts.open(rival.clone()).unwrap();
+            let mut ring_state = self.bootstrapped.clone();
+            ring_state.open(rival.clone()).unwrap();
             let mark = StageMark {
                 change: rival.id(),
                 stage: self.last,
             };
             let at = |id: &NodeId| {
                 let node = &world.nodes[id];
-                node.progress.mark() == Some(mark) && node.facts.open.as_ref() == Some(rival)
+                node.progress.mark() == Some(mark) && node.ring_state.open.as_ref() == Some(rival)
             };
-            facts.needed().iter().all(at)
+            ring_state.needed().iter().all(at)
         });
         assert!(done, "stuck: {world:#?}");
     }
@@ -209,7 +211,7 @@ impl World {
         };
         let mut key = vec![u8::from(self.forgot)];
         for node in self.nodes.values() {
-            let open = node.facts.open.as_ref().map_or(0, Change::fingerprint);
+            let open = node.ring_state.open.as_ref().map_or(0, Change::fingerprint);
             key.extend(open.to_le_bytes());
             key.extend(mark(node.progress.mark()));
             for (id, (count, seen)) in &node.seen {
@@ -225,7 +227,7 @@ impl World {
 
 impl Node {
     fn view(&self) -> ChangeView {
-        let open = self.facts.open.as_ref();
+        let open = self.ring_state.open.as_ref();
         let counts = |(mark, change): &(StageMark, u64)| {
             open.is_none_or(|open| open.id() != mark.change || open.fingerprint() == *change)
         };
@@ -241,23 +243,25 @@ impl Node {
 
     fn enter(&mut self, id: NodeId, step: StageMark) {
         let view = self.view();
-        self.progress.entered(step, &self.facts, &view).unwrap();
+        self.progress
+            .entered(step, &self.ring_state, &view)
+            .unwrap();
         self.gossip(id, step);
     }
 
     fn gossip(&mut self, id: NodeId, mark: StageMark) {
-        let change = self.facts.open.as_ref().unwrap().fingerprint();
+        let change = self.ring_state.open.as_ref().unwrap().fingerprint();
         let own = self.seen.entry(id).or_default();
         *own = (own.0 + 1, Some((mark, change)));
     }
 
     fn hear(&mut self, me: NodeId, from: NodeId, other: &Node) {
         let mark = self.progress.mark();
-        self.facts
-            .adopt(me, &other.facts, from, &BTreeSet::new(), mark)
+        self.ring_state
+            .adopt(me, &other.ring_state, from, &BTreeSet::new(), mark)
             .unwrap();
         // The acknowledgement of the losing change is withdrawn.
-        if let (Some(open), Some((count, own))) = (&self.facts.open, self.seen.get_mut(&me))
+        if let (Some(open), Some((count, own))) = (&self.ring_state.open, self.seen.get_mut(&me))
             && own.is_some_and(|(mark, change)| {
                 mark.change != open.id() || change != open.fingerprint()
             })
@@ -283,7 +287,7 @@ fn assert_safe(world: &World) {
         .nodes
         .values()
         .filter(in_progress)
-        .map(|node| node.facts.open.as_ref())
+        .map(|node| node.ring_state.open.as_ref())
         .collect();
     assert!(past.len() <= 1, "two changes are in progress: {world:#?}");
     if world.forgot {
@@ -293,11 +297,11 @@ fn assert_safe(world: &World) {
         let Some(mark) = node
             .progress
             .mark()
-            .filter(|mark| node.facts.open_id() == Some(mark.change))
+            .filter(|mark| node.ring_state.open_id() == Some(mark.change))
         else {
             continue;
         };
-        for needed in node.facts.needed() {
+        for needed in node.ring_state.needed() {
             let theirs = world.nodes[&needed]
                 .progress
                 .mark()
@@ -374,8 +378,8 @@ fn a_change_runs_through_all_stages_in_every_interleaving() {
 
 #[test]
 fn a_change_that_supersedes_another_starts_at_the_first_stage() {
-    let mut facts = bootstrapped(&[1, 2]);
-    facts.open(change(2, &[1], &[])).unwrap();
+    let mut ring_state = bootstrapped(&[1, 2]);
+    ring_state.open(change(2, &[1], &[])).unwrap();
     let view = ChangeView::default();
     let stage = Stage::Announced;
     let mark = |proposer: u64| {
@@ -383,23 +387,23 @@ fn a_change_that_supersedes_another_starts_at_the_first_stage() {
         StageMark { change, stage }
     };
     let progress = ChangeProgress::new(NodeId(1), Some(mark(2)));
-    assert_eq!(progress.next_step(&facts, &view), None);
-    assert_eq!(progress.blocked_by(&facts, &view), [NodeId(2)]);
-    let rival = ClusterFacts {
+    assert_eq!(progress.next_step(&ring_state, &view), None);
+    assert_eq!(progress.blocked_by(&ring_state, &view), [NodeId(2)]);
+    let rival = RingState {
         open: Some(change(1, &[1], &[])),
         ..bootstrapped(&[1, 2])
     };
-    facts.merge(&rival).unwrap();
-    assert_eq!(progress.next_step(&facts, &view), Some(mark(1)));
+    ring_state.merge(&rival).unwrap();
+    assert_eq!(progress.next_step(&ring_state, &view), Some(mark(1)));
 }
 
 /// Facts that are possible in one history: at each number, one of a few competing changes, of which
 /// one wins.
-fn facts() -> impl Strategy<Value = ClusterFacts> {
+fn ring_state() -> impl Strategy<Value = RingState> {
     (0u64..4, 0u64..4).prop_map(|(number, proposer)| {
-        let mut facts = bootstrapped(&[1, 2, 3]);
-        facts.current.number = number;
-        facts.open = (proposer > 0).then(|| Change {
+        let mut ring_state = bootstrapped(&[1, 2, 3]);
+        ring_state.current.number = number;
+        ring_state.open = (proposer > 0).then(|| Change {
             target: RingMembers {
                 number: number + 1,
                 replicas: 3,
@@ -407,11 +411,11 @@ fn facts() -> impl Strategy<Value = ClusterFacts> {
             },
             ..change(proposer, &[], &[])
         });
-        facts
+        ring_state
     })
 }
 
-fn merged(a: &ClusterFacts, b: &ClusterFacts) -> ClusterFacts {
+fn merged(a: &RingState, b: &RingState) -> RingState {
     let mut merged = a.clone();
     let changed = merged.merge(b).unwrap();
     assert_eq!(changed, merged != *a);
@@ -420,7 +424,7 @@ fn merged(a: &ClusterFacts, b: &ClusterFacts) -> ClusterFacts {
 
 proptest! {
     #[test]
-    fn merging_facts_is_commutative_associative_and_idempotent(a in facts(), b in facts(), c in facts()) {
+    fn merging_ring_state_is_commutative_associative_and_idempotent(a in ring_state(), b in ring_state(), c in ring_state()) {
         prop_assert_eq!(merged(&a, &b), merged(&b, &a));
         prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
         prop_assert_eq!(merged(&a, &a), a.clone());
@@ -431,18 +435,18 @@ proptest! {
 }
 
 #[test]
-fn facts_of_another_cluster_or_damaged_ones_change_nothing() {
+fn ring_state_of_another_cluster_or_damaged_ones_change_nothing() {
     let ours = bootstrapped(&[1, 2]);
-    let spoilers: [fn(&mut ClusterFacts); 9] = [
-        |facts| facts.cluster_id = 2,
-        |facts| facts.cluster_id = 0,
-        |facts| facts.cluster_name = "other".to_owned(),
-        |facts| facts.partitions = 16,
-        |facts| facts.partitions = 7,
-        |facts| facts.current.replicas = 0,
-        |facts| facts.current.members.clear(),
-        |facts| facts.current.members.reverse(),
-        |facts| facts.open.as_mut().unwrap().target.number = 3,
+    let spoilers: [fn(&mut RingState); 9] = [
+        |ring_state| ring_state.cluster_id = 2,
+        |ring_state| ring_state.cluster_id = 0,
+        |ring_state| ring_state.cluster_name = "other".to_owned(),
+        |ring_state| ring_state.partitions = 16,
+        |ring_state| ring_state.partitions = 7,
+        |ring_state| ring_state.current.replicas = 0,
+        |ring_state| ring_state.current.members.clear(),
+        |ring_state| ring_state.current.members.reverse(),
+        |ring_state| ring_state.open.as_mut().unwrap().target.number = 3,
     ];
     for (index, spoil) in spoilers.iter().enumerate() {
         let mut theirs = bootstrapped(&[1, 2]);
@@ -456,18 +460,24 @@ fn facts_of_another_cluster_or_damaged_ones_change_nothing() {
 
 #[test]
 fn a_change_opens_once_and_ends_as_itself() {
-    let mut facts = bootstrapped(&[1, 2]);
-    facts.open(change(1, &[1, 2, 3], &[])).unwrap();
-    assert!(facts.open(change(2, &[1, 2], &[])).is_err());
+    let mut ring_state = bootstrapped(&[1, 2]);
+    ring_state.open(change(1, &[1, 2, 3], &[])).unwrap();
+    assert!(ring_state.open(change(2, &[1, 2], &[])).is_err());
     let other = change(2, &[1], &[]).id();
-    assert!(facts.finish(other).is_err());
-    assert_eq!(facts.next_ring().unwrap().map(|ring| ring.fingerprint()), {
-        let next = bootstrapped(&[1, 2, 3]);
-        Some(next.current_ring().unwrap().fingerprint())
-    });
-    facts.finish(change(1, &[], &[]).id()).unwrap();
-    assert_eq!(facts.current.number, 1);
-    assert!(facts.current.contains(NodeId(3)) && facts.open.is_none());
+    assert!(ring_state.finish(other).is_err());
+    assert_eq!(
+        ring_state
+            .next_ring()
+            .unwrap()
+            .map(|ring| ring.fingerprint()),
+        {
+            let next = bootstrapped(&[1, 2, 3]);
+            Some(next.current_ring().unwrap().fingerprint())
+        }
+    );
+    ring_state.finish(change(1, &[], &[]).id()).unwrap();
+    assert_eq!(ring_state.current.number, 1);
+    assert!(ring_state.current.contains(NodeId(3)) && ring_state.open.is_none());
 }
 
 #[test]
@@ -477,9 +487,9 @@ fn a_new_node_drops_the_change_of_a_dead_proposer_unless_acknowledged() {
     let newcomer = NodeId(4);
     let none = BTreeSet::new();
     let with = |change: Change| {
-        let mut facts = bootstrapped(&[1, 2, 3]);
-        facts.open(change).unwrap();
-        facts
+        let mut ring_state = bootstrapped(&[1, 2, 3]);
+        ring_state.open(change).unwrap();
+        ring_state
     };
     let lost = with(change(1, &[1, 2, 3, 4], &[]));
     let wins = with(change(2, &[2, 3, 4], &[1]));

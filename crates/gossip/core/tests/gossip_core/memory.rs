@@ -4,27 +4,27 @@
 use std::time::Instant;
 
 use crate::support::{SECOND, address, config, deliver, exchange, local, machine_of, process_of};
-use dynamokv_gossip_core::{ClusterFacts, Error, Gossip, KnownNode, Refusal, RingMembers};
+use dynamokv_gossip_core::{Error, Gossip, KnownNode, Refusal, RingMembers, RingState};
 use dynamokv_ring::{Member, NodeId};
 
 const GENERATION: u64 = 7;
 
 /// Returns the facts of a ring of three.
-fn facts() -> ClusterFacts {
+fn ring_state() -> RingState {
     let first = Member::new(NodeId(1));
-    let mut facts = ClusterFacts::bootstrap(5, "test", 8, 3, first).unwrap();
-    facts.current = RingMembers {
+    let mut ring_state = RingState::bootstrap(5, "test", 8, 3, first).unwrap();
+    ring_state.current = RingMembers {
         number: 2,
         replicas: 3,
         members: (1..=3).map(|id| Member::new(NodeId(id))).collect(),
     };
-    facts
+    ring_state
 }
 
 /// Returns a member of that ring that has just started and remembers node 2.
 fn started(now: Instant) -> Gossip {
     let mut node = machine_of(local(1, 1), &[2], now);
-    node.set_facts(facts()).unwrap();
+    node.set_ring_state(ring_state()).unwrap();
     node.remember([KnownNode {
         id: NodeId(2),
         name: "two".to_owned(),
@@ -75,7 +75,7 @@ fn a_second_process_with_the_same_generation_is_refused_across_restarts() {
     let mut node = process_of(1, config(), counting(), &[1], now);
     assert_eq!(exchange(&mut node, &mut witness, now), []);
     let mut restarted = machine_of(local(1, 2), &[2], now);
-    restarted.set_facts(facts()).unwrap();
+    restarted.set_ring_state(ring_state()).unwrap();
     restarted.remember(witness.memory().into_values());
     assert_eq!(exchange(&mut node, &mut restarted, now), [], "it continues");
     for witness in [&mut witness, &mut restarted] {
@@ -131,7 +131,7 @@ fn a_node_with_a_stale_data_directory_gets_the_clocks_of_the_others() {
     let mut moved = local(2, GENERATION - 1);
     moved.profile.address = "elsewhere:1".to_owned();
     let mut comer = machine_of(moved, &[1], now);
-    comer.set_facts(facts()).unwrap();
+    comer.set_ring_state(ring_state()).unwrap();
 
     let refused = exchange(&mut comer, &mut witness, now);
     assert_eq!(

@@ -5,15 +5,16 @@ use std::time::{Duration, Instant};
 
 use crate::support::{SECOND, address, events, exchange, local, machine, machine_of, syn_of};
 use dynamokv_gossip_core::{
-    ClusterFacts, Config, Error, Event, Gossip, Heartbeat, KEY_CHANGE, KEY_REMOVE, LocalNode,
-    Message, Refusal, Status,
+    Config, Error, Event, Gossip, Heartbeat, KEY_CHANGE, KEY_REMOVE, LocalNode, Message, Refusal,
+    RingState, Status,
 };
 use dynamokv_ring::{Member, NodeId};
 
 fn bootstrapped(id: u64, cluster_id: u64, now: Instant) -> Gossip {
     let mut node = machine(id, &[], now);
-    let facts = ClusterFacts::bootstrap(cluster_id, "test", 8, 3, Member::new(NodeId(id))).unwrap();
-    node.set_facts(facts).unwrap();
+    let ring_state =
+        RingState::bootstrap(cluster_id, "test", 8, 3, Member::new(NodeId(id))).unwrap();
+    node.set_ring_state(ring_state).unwrap();
     node
 }
 
@@ -65,22 +66,22 @@ fn a_newer_format_is_refused() {
 }
 
 #[test]
-fn a_waiting_node_takes_the_facts_of_its_seed() {
+fn a_waiting_node_takes_the_ring_state_of_its_seed() {
     let now = Instant::now();
     let mut seed = bootstrapped(1, 5, now);
     let mut waiting = machine(2, &[1], now);
     assert!(exchange(&mut waiting, &mut seed, now).is_empty());
-    assert_eq!(waiting.facts(), seed.facts());
-    assert!(events(&mut waiting).contains(&Event::FactsChanged));
+    assert_eq!(waiting.ring_state(), seed.ring_state());
+    assert!(events(&mut waiting).contains(&Event::RingStateChanged));
 }
 
 #[test]
-fn facts_of_another_cluster_name_are_refused() {
+fn ring_state_of_another_cluster_name_are_refused() {
     let now = Instant::now();
     let mut node = machine(1, &[], now);
-    let facts = ClusterFacts::bootstrap(5, "other", 8, 3, Member::new(NodeId(1))).unwrap();
+    let ring_state = RingState::bootstrap(5, "other", 8, 3, Member::new(NodeId(1))).unwrap();
     assert!(matches!(
-        node.set_facts(facts),
+        node.set_ring_state(ring_state),
         Err(Error::WrongClusterName { .. })
     ));
 }
@@ -468,12 +469,12 @@ fn a_removed_node_learns_of_it_and_falls_silent() {
 fn removal_requests_name_a_known_other_node_and_are_repeated() {
     let now = Instant::now();
     let mut one = bootstrapped(1, 5, now);
-    let mut facts = one.facts().unwrap().clone();
-    facts.current.members = (1..=3).map(|id| Member::new(NodeId(id))).collect();
+    let mut ring_state = one.ring_state().unwrap().clone();
+    ring_state.current.members = (1..=3).map(|id| Member::new(NodeId(id))).collect();
     let mut two = machine(2, &[1], now);
-    two.set_facts(facts.clone()).unwrap();
+    two.set_ring_state(ring_state.clone()).unwrap();
     let mut one_again = machine(1, &[2], now);
-    one_again.set_facts(facts).unwrap();
+    one_again.set_ring_state(ring_state).unwrap();
     one = one_again;
     assert!(matches!(
         one.request_removal(NodeId(1)),
@@ -518,11 +519,11 @@ fn a_message_of_an_earlier_generation_is_ignored() {
 }
 
 /// Three members, and the change of a proposer that admits the new nodes.
-fn opened(proposer: u64, newcomers: &[u64]) -> ClusterFacts {
+fn opened(proposer: u64, newcomers: &[u64]) -> RingState {
     let members =
         |ids: &[u64]| -> Vec<Member> { ids.iter().map(|id| Member::new(NodeId(*id))).collect() };
-    let mut facts = ClusterFacts::bootstrap(5, "test", 8, 3, Member::new(NodeId(1))).unwrap();
-    facts.current.members = members(&[1, 2, 3]);
+    let mut ring_state = RingState::bootstrap(5, "test", 8, 3, Member::new(NodeId(1))).unwrap();
+    ring_state.current.members = members(&[1, 2, 3]);
     let change = dynamokv_gossip_core::Change {
         proposer: NodeId(proposer),
         target: dynamokv_gossip_core::RingMembers {
@@ -532,19 +533,19 @@ fn opened(proposer: u64, newcomers: &[u64]) -> ClusterFacts {
         },
         removing: vec![],
     };
-    facts.open(change).unwrap();
-    facts
+    ring_state.open(change).unwrap();
+    ring_state
 }
 
 #[test]
 fn the_acknowledgement_of_a_losing_change_is_withdrawn() {
     let mut node = machine(3, &[], Instant::now());
-    node.set_facts(opened(2, &[4])).unwrap();
+    node.set_ring_state(opened(2, &[4])).unwrap();
     let mark = format!("1/{}/1", NodeId(2));
     node.set_kv(KEY_CHANGE, mark.clone()).unwrap();
-    node.set_facts(opened(2, &[4])).unwrap();
+    node.set_ring_state(opened(2, &[4])).unwrap();
     assert_eq!(node.kv(NodeId(3), KEY_CHANGE), Some(mark.as_str()));
-    node.set_facts(opened(1, &[5])).unwrap();
+    node.set_ring_state(opened(1, &[5])).unwrap();
     assert_eq!(node.kv(NodeId(3), KEY_CHANGE), None);
 }
 
@@ -552,13 +553,15 @@ fn the_acknowledgement_of_a_losing_change_is_withdrawn() {
 fn a_node_forgotten_while_it_enters_a_ring_is_removed_from_it() {
     let now = Instant::now();
     let mut behind = machine(3, &[], now);
-    behind.set_facts(opened(1, &[]).without_open()).unwrap();
+    behind
+        .set_ring_state(opened(1, &[]).without_open())
+        .unwrap();
     let mut newcomer = machine(4, &[3], now);
     exchange(&mut newcomer, &mut behind, now);
     behind.request_removal(NodeId(4)).unwrap();
     assert!(behind.removals().is_empty());
     let mut proposer = machine(1, &[3], now);
-    proposer.set_facts(opened(1, &[4])).unwrap();
+    proposer.set_ring_state(opened(1, &[4])).unwrap();
     exchange(&mut proposer, &mut behind, now);
     assert_eq!(behind.removals(), [NodeId(4)].into());
 }
@@ -614,7 +617,7 @@ fn the_shorter_memory_of_a_left_node_counts() {
 }
 
 #[test]
-fn facts_larger_than_a_message_are_sent_in_parts() {
+fn ring_state_larger_than_a_message_are_sent_in_parts() {
     let now = Instant::now();
     let mut small = crate::support::config();
     small.max_message_bytes = 32 * 1024;
@@ -622,9 +625,9 @@ fn facts_larger_than_a_message_are_sent_in_parts() {
         Gossip::new(small.clone(), local(id, 1), seeds, id, now).unwrap()
     };
     let mut knows = start(1, vec![]);
-    let mut facts = ClusterFacts::bootstrap(5, "test", 8, 3, Member::new(NodeId(1))).unwrap();
-    facts.current.members = (1..=9_000).map(|id| Member::new(NodeId(id))).collect();
-    knows.set_facts(facts.clone()).unwrap();
+    let mut ring_state = RingState::bootstrap(5, "test", 8, 3, Member::new(NodeId(1))).unwrap();
+    ring_state.current.members = (1..=9_000).map(|id| Member::new(NodeId(id))).collect();
+    knows.set_ring_state(ring_state.clone()).unwrap();
     let mut waits = start(9_999, vec![address(1)]);
     for exchanges in 1..20 {
         let mut next = Some(syn_of(&mut waits, address(1), now));
@@ -635,7 +638,7 @@ fn facts_larger_than_a_message_are_sent_in_parts() {
             next = to.handle(now, message).unwrap();
             to_first = !to_first;
         }
-        if waits.facts() == Some(&facts) {
+        if waits.ring_state() == Some(&ring_state) {
             assert!(exchanges >= 3, "90 KB in {exchanges} messages of 32 KiB");
             return;
         }

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use dynamokv_gossip_core::{
-    Change, ChangeId, ChangeProgress, ChangeView, ClusterFacts, Error, RingMembers, Stage,
-    StageMark, StageRefusal,
+    Change, ChangeId, ChangeProgress, ChangeView, Error, RingMembers, RingState, Stage, StageMark,
+    StageRefusal,
 };
 use dynamokv_ring::{Member, NodeId};
 
@@ -21,10 +21,10 @@ fn members(ids: &[NodeId]) -> Vec<Member> {
     ids.iter().copied().map(Member::new).collect()
 }
 
-fn facts() -> ClusterFacts {
-    let mut facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(ME)).unwrap();
-    facts.current.members = members(&[ME, LEAVING, REMOVED]);
-    facts
+fn ring_state() -> RingState {
+    let mut ring_state = RingState::bootstrap(1, "test", 8, 3, Member::new(ME)).unwrap();
+    ring_state.current.members = members(&[ME, LEAVING, REMOVED]);
+    ring_state
         .open(Change {
             proposer: ME,
             target: RingMembers {
@@ -35,11 +35,11 @@ fn facts() -> ClusterFacts {
             removing: vec![REMOVED],
         })
         .unwrap();
-    facts
+    ring_state
 }
 
 fn open() -> ChangeId {
-    facts().open_id().unwrap()
+    ring_state().open_id().unwrap()
 }
 
 fn mark(stage: Stage) -> StageMark {
@@ -76,12 +76,15 @@ fn refusal(result: Result<(), Error>) -> Option<StageRefusal> {
 fn ask(at: Option<Stage>, to: Stage, node: NodeId, view: &ChangeView) -> Option<StageRefusal> {
     let mut progress = ChangeProgress::new(node, at.map(mark));
     let before = progress.clone();
-    let refused = refusal(progress.admit(mark(to), &facts(), view));
-    assert_eq!(refusal(progress.entered(mark(to), &facts(), view)), refused);
+    let refused = refusal(progress.admit(mark(to), &ring_state(), view));
+    assert_eq!(
+        refusal(progress.entered(mark(to), &ring_state(), view)),
+        refused
+    );
     if refused.is_some() {
         assert_eq!(progress, before);
     } else {
-        assert_eq!(progress.stage(&facts()), Some(to));
+        assert_eq!(progress.stage(&ring_state()), Some(to));
     }
     refused
 }
@@ -165,7 +168,7 @@ fn a_change_that_is_not_open_is_not_entered() {
             change: other,
             stage: Stage::Announced,
         };
-        let refused = progress.entered(step, &facts(), &view);
+        let refused = progress.entered(step, &ring_state(), &view);
         assert_eq!(refused, Err(Error::ChangeNotOpen { change: other }));
     }
 }
@@ -175,7 +178,7 @@ fn a_refusal_names_the_reason() {
     let view = all_at(&[ME], Some(Stage::Announced));
     let error = |at: Option<Stage>, to: Stage| {
         let progress = ChangeProgress::new(ME, at.map(mark));
-        let refused = progress.admit(mark(to), &facts(), &view);
+        let refused = progress.admit(mark(to), &ring_state(), &view);
         refused.unwrap_err().to_string()
     };
     let skipped = error(Some(Stage::Announced), Stage::ReadNew);

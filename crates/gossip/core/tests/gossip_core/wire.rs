@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_gossip_core::{
-    Ack, Delta, Digest, Error, FORMAT_OLDEST, FORMAT_VERSION, FactsDigest, FactsPart, FactsState,
-    Header, Heartbeat, HeartbeatBlock, HeartbeatBucket, IndirectAck, KeySpan, Message, News,
-    PingRequest, Profile, Refusal, Status, Syn, SynAck, Versioned,
+    Ack, Delta, Digest, Error, FORMAT_OLDEST, FORMAT_VERSION, Header, Heartbeat, HeartbeatBlock,
+    HeartbeatBucket, IndirectAck, KeySpan, Message, News, PingRequest, Profile, Refusal,
+    RingStateDigest, RingStatePart, RingStateProgress, Status, Syn, SynAck, Versioned,
 };
 use dynamokv_ring::{Member, NodeId};
 use proptest::prelude::*;
@@ -225,15 +225,15 @@ fn exchanges_keep_their_bytes() {
         rosters: vec![HeartbeatBucket { sum: 3, nodes: 1 }],
         beats: vec![Heartbeat { number: 4, age: 5 }],
     };
-    let ring = FactsDigest {
+    let ring = RingStateDigest {
         number: 6,
         open: Some(NodeId(7)),
     };
-    let facts = FactsState {
+    let ring_state = RingStateProgress {
         known: Some(ring),
         partial: Some((ring, 8)),
     };
-    let beats_and_facts = "02 01 01 03000000 01 01 040005
+    let beats_and_ring_state = "02 01 01 03000000 01 01 040005
                            01 06 010700000000000000 01 06 010700000000000000 08";
 
     let syn = Syn {
@@ -241,11 +241,11 @@ fn exchanges_keep_their_bytes() {
         view: 9,
         buckets: vec![10],
         beats: beats.clone(),
-        facts,
+        ring_state,
     };
     check_bytes(
         Message::Syn(syn),
-        &format!("01 0900000000000000 01 0a000000 {beats_and_facts}"),
+        &format!("01 0900000000000000 01 0a000000 {beats_and_ring_state}"),
     );
 
     let digests = vec![Digest {
@@ -255,7 +255,7 @@ fn exchanges_keep_their_bytes() {
         left: true,
     }];
     let digest_bytes = "01 0300000000000000 04 05 01";
-    let part = Some(FactsPart {
+    let part = Some(RingStatePart {
         digest: ring,
         total: 9,
         offset: 2,
@@ -268,14 +268,14 @@ fn exchanges_keep_their_bytes() {
         spans: vec![KeySpan { first: 1, last: 2 }],
         digests: digests.clone(),
         beats,
-        facts,
+        ring_state,
         part: part.clone(),
         heard_of_receiver: Some(11),
     };
     let spans = "01 0100000000000000 0200000000000000";
     check_bytes(
         Message::SynAck(syn_ack),
-        &format!("02 {spans} {digest_bytes} {beats_and_facts} {part_bytes} 010b"),
+        &format!("02 {spans} {digest_bytes} {beats_and_ring_state} {part_bytes} 010b"),
     );
 
     let left = Delta {

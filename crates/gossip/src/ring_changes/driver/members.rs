@@ -24,8 +24,8 @@ impl<H: ChangeHost> ChangeDriver<H> {
     pub fn members(&self) -> Vec<MemberState> {
         self.gossip.with(|gossip| {
             let mut ids: BTreeSet<NodeId> = gossip.members().map(|node| node.id).collect();
-            if let Some(facts) = gossip.facts() {
-                ids.extend(facts.current.ids().chain(facts.needed()));
+            if let Some(ring_state) = gossip.ring_state() {
+                ids.extend(ring_state.current.ids().chain(ring_state.needed()));
             }
             ids.into_iter()
                 .map(|id| self.state_of(gossip, id))
@@ -34,7 +34,9 @@ impl<H: ChangeHost> ChangeDriver<H> {
     }
 
     fn state_of(&self, gossip: &Gossip, id: NodeId) -> MemberState {
-        let is_member = gossip.facts().is_some_and(|it| it.current.contains(id));
+        let is_member = gossip
+            .ring_state()
+            .is_some_and(|it| it.current.contains(id));
         let is_removed = gossip.removals().contains(&id) || gossip.left().any(|left| left == id);
         let gossiped = match id == gossip.id() {
             true => Some(self.own_status(gossip)),
@@ -98,10 +100,13 @@ impl<H: ChangeHost> ChangeDriver<H> {
     /// Names the live nodes that the open change waits for, or the one that must propose it.
     fn slow_nodes(&self, gossip: &Gossip) -> String {
         let own = gossip.local();
-        let slow = match gossip.facts().filter(|facts| facts.open.is_some()) {
-            Some(facts) => {
+        let slow = match gossip
+            .ring_state()
+            .filter(|ring_state| ring_state.open.is_some())
+        {
+            Some(ring_state) => {
                 let progress = ChangeProgress::new(own.id, own.stage_mark());
-                progress.blocked_by(facts, &gossip.change_view())
+                progress.blocked_by(ring_state, &gossip.change_view())
             }
             None if own.profile.status.wants_in() => {
                 let address = &own.profile.address;
@@ -127,7 +132,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
 
     /// Returns an obstacle that lies in the settings of this node.
     fn own_obstacle(&self, gossip: &Gossip) -> Option<String> {
-        if gossip.facts().is_some() {
+        if gossip.ring_state().is_some() {
             let own = gossip
                 .pending()
                 .into_iter()

@@ -23,7 +23,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
                 let is_leaving = gossip.status_of(*id) == Some(Status::Leaving);
                 *id != gossip.id() && !is_leaving && !removals.contains(id)
             };
-            if let Some(ring) = gossip.facts().map(|facts| &facts.current) {
+            if let Some(ring) = gossip.ring_state().map(|ring_state| &ring_state.current) {
                 let quorum = ring.replicas / 2 + 1;
                 if ring.ids().filter(stays).count() < quorum {
                     return Err(ChangeError::TooFewMembers(quorum));

@@ -36,7 +36,7 @@ struct Disk {
 
 /// How a running node routes.
 struct Routing {
-    facts: ClusterFacts,
+    ring_state: RingState,
     stage: Option<Stage>,
     current: PartitionRing,
     next: Option<PartitionRing>,
@@ -183,25 +183,25 @@ impl ChangeHost for Host {
             return Err("the disk is full".into());
         }
 
-        world.proposals.extend(ring.facts.open_id());
+        world.proposals.extend(ring.ring_state.open_id());
         world.disks.get_mut(&self.me).unwrap().saved = Some(ring.clone());
         Ok(())
     }
 
     fn route(
         &self,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         mark: Option<StageMark>,
     ) -> std::result::Result<(), HostError> {
         let routing = Routing {
-            facts: facts.clone(),
-            stage: ChangeProgress::new(self.me, mark).stage(facts),
-            current: facts.current_ring()?,
-            next: facts.next_ring()?,
+            ring_state: ring_state.clone(),
+            stage: ChangeProgress::new(self.me, mark).stage(ring_state),
+            current: ring_state.current_ring()?,
+            next: ring_state.next_ring()?,
         };
 
         let mut world = self.world.lock();
-        let ring = &facts.current;
+        let ring = &ring_state.current;
         if world.rings.entry(ring.number).or_insert(ring.clone()) != ring {
             world.broken = Some(format!("two rings have the number {}", ring.number));
         }
@@ -219,11 +219,11 @@ impl ChangeHost for Host {
 
     async fn fetch_gains(
         &self,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         given_up: &BTreeSet<NodeId>,
     ) -> std::result::Result<(), HostError> {
-        let current = facts.current_ring()?;
-        let next = facts.next_ring()?.unwrap();
+        let current = ring_state.current_ring()?;
+        let next = ring_state.next_ring()?.unwrap();
         let is_gained = |id: &PartitionId| next.owns(self.me, *id) && !current.owns(self.me, *id);
 
         for partition in next.partition_ids().filter(is_gained) {
@@ -359,7 +359,7 @@ impl Cluster {
             }
             world
                 .requests
-                .retain(|request| request.routing.facts.current.members.len() >= 3);
+                .retain(|request| request.routing.ring_state.current.members.len() >= 3);
             world.end_writes();
             world.check();
 
@@ -386,7 +386,7 @@ impl Cluster {
     fn has_buried_all(&self) -> bool {
         let world = self.world.lock();
         let coordinators = world.coordinators();
-        let is_clean = |it: &Routing| !world.dead.iter().any(|id| it.facts.in_a_ring(*id));
+        let is_clean = |it: &Routing| !world.dead.iter().any(|id| it.ring_state.in_a_ring(*id));
         !coordinators.is_empty() && coordinators.iter().all(|(_, it)| is_clean(it))
     }
 
@@ -508,7 +508,7 @@ impl Cluster {
             let are_up = seen.iter().all(|it| it.status == Status::Up && it.is_live);
             are_up && seen.iter().map(|it| it.id).eq(members.iter().copied())
         };
-        let is_done = |it: &Arc<Routing>| it.next.is_none() && it.facts.needed() == members;
+        let is_done = |it: &Arc<Routing>| it.next.is_none() && it.ring_state.needed() == members;
 
         self.running.keys().eq(&members)
             && self.running.values().all(agrees)

@@ -34,15 +34,20 @@ impl Absences {
         let before = std::mem::take(&mut *failing_since);
 
         base.cluster.gossip().with(|gossip| {
-            let Some(facts) = gossip.facts() else {
+            let Some(ring_state) = gossip.ring_state() else {
                 return;
             };
-            let stage_of = |id| gossip.member(id)?.stage_mark()?.stage_of(facts.open_id()?);
+            let stage_of = |id| {
+                gossip
+                    .member(id)?
+                    .stage_mark()?
+                    .stage_of(ring_state.open_id()?)
+            };
 
             let mut absent = BTreeSet::new();
-            for id in facts.needed().into_iter().filter(|id| *id != base.me) {
+            for id in ring_state.needed().into_iter().filter(|id| *id != base.me) {
                 // A node that joins may be avoided for the load of its transfer.
-                let is_member = facts.current.contains(id);
+                let is_member = ring_state.current.contains(id);
                 let is_down = !gossip.is_live(id);
                 let is_stuck = || base.cluster.is_avoided(id) || is_too_full(gossip, &view, id);
                 if !(is_down || is_member && is_stuck()) {

@@ -77,7 +77,7 @@ pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason, audience: Audience) -> 
 
 /// Returns why no change can be chosen, if too many members are down.
 pub(crate) fn on_minority(gossip: &Gossip) -> Option<String> {
-    let members = &gossip.facts()?.current;
+    let members = &gossip.ring_state()?.current;
     let down: BTreeSet<_> = members.ids().filter(|id| !gossip.is_live(*id)).collect();
     let awaited: Vec<String> = (&down - &gossip.removals())
         .iter()

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dynamokv_gossip::{ClusterFacts, Contact, Gossip};
+use dynamokv_gossip::{Contact, Gossip, RingState};
 use dynamokv_ring::{Member, NodeId, Zone};
 use dynamokv_storage::{ObjectStore, planted};
 use parking_lot::Mutex;
@@ -57,13 +57,13 @@ struct Call {
 enum Plan {
     /// Joins a cluster, or waits.
     Join,
-    AtStart(ClusterFacts),
+    AtStart(RingState),
     /// Creates the cluster when all of these addresses have answered that they know none.
-    After(Vec<String>, ClusterFacts),
+    After(Vec<String>, RingState),
     /// `bootstrap` is set, but this other address is the first of `seeds`.
     ByOther(String),
     /// Creates the cluster if so many nodes support this one, and no address of the seeds knows one.
-    Supported(usize, ClusterFacts),
+    Supported(usize, RingState),
 }
 
 impl Bootstrap {
@@ -86,26 +86,28 @@ impl Bootstrap {
     }
 
     /// Returns the cluster to create at the start, before any node is asked.
-    pub(crate) fn at_start(&self) -> Option<&ClusterFacts> {
+    pub(crate) fn at_start(&self) -> Option<&RingState> {
         match &self.plan {
-            Plan::AtStart(facts) => Some(facts),
+            Plan::AtStart(ring_state) => Some(ring_state),
             _ => None,
         }
     }
 
     /// Takes this node's part in the choice of a founder. Returns the cluster to create now.
-    pub(crate) fn due(&self, gossip: &mut Gossip) -> Option<&ClusterFacts> {
+    pub(crate) fn due(&self, gossip: &mut Gossip) -> Option<&RingState> {
         match &self.plan {
-            Plan::After(others, facts) => {
+            Plan::After(others, ring_state) => {
                 let is_first = self.has_listened() && self.overheard.lock().is_none();
-                (is_first && gossip.may_bootstrap(others)).then_some(facts)
+                (is_first && gossip.may_bootstrap(others)).then_some(ring_state)
             }
-            Plan::Supported(expected, facts) => {
+            Plan::Supported(expected, ring_state) => {
                 let listed = self.seeds.others();
                 founder::support(gossip, |gossip, id| {
                     is_gone(gossip, id, listed.as_ref().ok())
                 });
-                self.obstacle(gossip, *expected).is_none().then_some(facts)
+                self.obstacle(gossip, *expected)
+                    .is_none()
+                    .then_some(ring_state)
             }
             _ => None,
         }
@@ -235,7 +237,7 @@ impl Plan {
             return Ok(Self::Join);
         }
 
-        let facts = ClusterFacts::bootstrap(
+        let ring_state = RingState::bootstrap(
             random_seed.rotate_left(32).max(1),
             &config.cluster,
             config.partitions,
@@ -246,10 +248,10 @@ impl Plan {
         others.retain(|seed| seed != address);
 
         Ok(match config.seeds.first() {
-            _ if others.is_empty() && config.expect <= 1 => Self::AtStart(facts),
-            _ if config.expect > 0 => Self::Supported(config.expect, facts),
+            _ if others.is_empty() && config.expect <= 1 => Self::AtStart(ring_state),
+            _ if config.expect > 0 => Self::Supported(config.expect, ring_state),
             Some(first) if first != address => Self::ByOther(first.clone()),
-            _ => Self::After(others, facts),
+            _ => Self::After(others, ring_state),
         })
     }
 }
@@ -258,16 +260,16 @@ impl Plan {
 pub(crate) fn bootstrap_cluster(
     store: &ObjectStore,
     old: SavedMembership,
-    facts: &ClusterFacts,
+    ring_state: &RingState,
     bootstrap: &Bootstrap,
 ) -> Result<SavedMembership, Error> {
-    saved_state::save_new_cluster(store, facts)?;
+    saved_state::save_new_cluster(store, ring_state)?;
     bootstrap.note_created();
-    let partitions = facts.partitions;
-    let replicas = facts.current.replicas;
-    tracing::info!(cluster = %facts.cluster_name, partitions, replicas, "cluster founded");
+    let partitions = ring_state.partitions;
+    let replicas = ring_state.current.replicas;
+    tracing::info!(cluster = %ring_state.cluster_name, partitions, replicas, "cluster founded");
     Ok(SavedMembership {
-        facts: Some(facts.clone()),
+        ring_state: Some(ring_state.clone()),
         member: true,
         ..old
     })

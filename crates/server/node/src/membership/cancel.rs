@@ -166,7 +166,11 @@ fn withdraw(
         return Err(AdminError::Precondition(base.cluster.with_names(&reason)));
     }
 
-    let ring = gossip.with(|gossip| gossip.facts().map_or(0, |facts| facts.current.number));
+    let ring = gossip.with(|gossip| {
+        gossip
+            .ring_state()
+            .map_or(0, |ring_state| ring_state.current.number)
+    });
     for request in &cancellation.withdrawn {
         let Request::Node(node, wish) = *request else {
             ledger.replicas = Some(WithdrawnReplicas {
@@ -229,12 +233,12 @@ fn can_keep_replicas(gossip: &Gossip) -> bool {
 
 /// Returns N after the open change.
 fn coming_replicas(gossip: &Gossip) -> Option<usize> {
-    let facts = gossip.facts()?;
+    let ring_state = gossip.ring_state()?;
     Some(
-        facts
+        ring_state
             .open
             .as_ref()
-            .map_or(&facts.current, |open| &open.target)
+            .map_or(&ring_state.current, |open| &open.target)
             .replicas,
     )
 }
@@ -284,7 +288,11 @@ fn too_late(number: u64, why: Forward) -> String {
 
 fn nothing_to_cancel(gossip: &Gossip, scope: Scope) -> String {
     let concerns = |id: &NodeId| scope == Scope::All || scope == Scope::Node(*id);
-    let is_outside = |id: &NodeId| gossip.facts().is_some_and(|facts| !facts.in_a_ring(*id));
+    let is_outside = |id: &NodeId| {
+        gossip
+            .ring_state()
+            .is_some_and(|ring_state| !ring_state.in_a_ring(*id))
+    };
     let leaving = gossip
         .members()
         .filter(|state| state.profile.status == Status::Leaving);

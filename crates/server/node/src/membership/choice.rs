@@ -10,8 +10,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dynamokv_gossip::{ClusterFacts, RingMembers};
-use dynamokv_handoff::store::{decode_facts, encode_facts};
+use dynamokv_gossip::{RingMembers, RingState};
+use dynamokv_handoff::store::{decode_ring_state, encode_ring_state};
 use dynamokv_storage::planted;
 use prost::Message;
 
@@ -36,29 +36,33 @@ pub(super) struct Terms {
 }
 
 /// Returns the terms of the open change, if it has any and this node knows them.
-pub(super) fn terms(catalog: &Catalog, facts: &ClusterFacts) -> Option<Terms> {
-    let entry = catalog.entry(&name(facts.current.number));
-    facts_in(&entry).filter(|chosen| chosen == facts)?;
+pub(super) fn terms(catalog: &Catalog, ring_state: &RingState) -> Option<Terms> {
+    let entry = catalog.entry(&name(ring_state.current.number));
+    ring_state_in(&entry).filter(|chosen| chosen == ring_state)?;
     Terms::decode(part_of(&entry, 1)?.as_slice()).ok()
 }
 
 /// Returns the members of a ring up to that of `now`, if this node knows them. The target of a
 /// change would not tell them, since it may have been aborted.
-pub(super) fn ring(catalog: &Catalog, now: &ClusterFacts, number: u64) -> Option<RingMembers> {
+pub(super) fn ring(catalog: &Catalog, now: &RingState, number: u64) -> Option<RingMembers> {
     if number == now.current.number {
         return Some(now.current.clone());
     }
-    let left = facts_in(&catalog.entry(&name(number)))?;
+    let left = ring_state_in(&catalog.entry(&name(number)))?;
     (left.cluster_id == now.cluster_id && left.current.number == number).then_some(left.current)
 }
 
 /// Opens the change that was chosen for this node's ring, if there is one.
 pub(super) fn follow(base: &Base, catalog: &Catalog) {
     let gossip = base.cluster.gossip();
-    let facts = gossip.with(|gossip| gossip.facts().cloned());
-    let chosen =
-        |facts: ClusterFacts| chosen_in(&catalog.entry(&name(facts.current.number)), &facts);
-    if let Some(chosen) = facts.and_then(chosen) {
+    let ring_state = gossip.with(|gossip| gossip.ring_state().cloned());
+    let chosen = |ring_state: RingState| {
+        chosen_in(
+            &catalog.entry(&name(ring_state.current.number)),
+            &ring_state,
+        )
+    };
+    if let Some(chosen) = ring_state.and_then(chosen) {
         gossip.with(|gossip| gossip.set_chosen(&chosen));
     }
 }
@@ -70,7 +74,7 @@ pub(super) fn follow(base: &Base, catalog: &Catalog) {
 pub(super) async fn vote(
     base: &Base,
     catalog: &Catalog,
-    proposed: &ClusterFacts,
+    proposed: &RingState,
     terms: Option<Terms>,
 ) -> Result<bool, AdminError> {
     if planted::is("change-not-voted-on") {
@@ -80,7 +84,7 @@ pub(super) async fn vote(
         return Ok(true);
     }
 
-    let mut parts = vec![STANDARD.encode(encode_facts(proposed))];
+    let mut parts = vec![STANDARD.encode(encode_ring_state(proposed))];
     parts.extend(terms.map(|terms| STANDARD.encode(terms.encode_to_vec())));
     let unless_chosen = |entry: &Entry| {
         Ok(chosen_in(entry, proposed).is_none().then(|| Next {
@@ -108,12 +112,13 @@ fn part_of(entry: &Entry, index: usize) -> Option<Vec<u8>> {
         .ok()
 }
 
-fn facts_in(entry: &Entry) -> Option<ClusterFacts> {
-    decode_facts(&part_of(entry, 0)?).ok()
+fn ring_state_in(entry: &Entry) -> Option<RingState> {
+    decode_ring_state(&part_of(entry, 0)?).ok()
 }
 
-/// Returns `facts` with the change of an entry, if that begins at their current ring.
-fn chosen_in(entry: &Entry, facts: &ClusterFacts) -> Option<ClusterFacts> {
-    let chosen = facts_in(entry)?;
-    (chosen.cluster_id == facts.cluster_id && chosen.current == facts.current).then_some(chosen)
+/// Returns `ring_state` with the change of an entry, if that begins at their current ring.
+fn chosen_in(entry: &Entry, ring_state: &RingState) -> Option<RingState> {
+    let chosen = ring_state_in(entry)?;
+    (chosen.cluster_id == ring_state.cluster_id && chosen.current == ring_state.current)
+        .then_some(chosen)
 }

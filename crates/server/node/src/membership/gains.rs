@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 use dynamokv_coordinator::{Membership, View};
-use dynamokv_gossip::ClusterFacts;
+use dynamokv_gossip::RingState;
 use dynamokv_handoff::repair::node::positions;
 use dynamokv_handoff::{GainedPartition, Position, Positions, gained_partitions};
 use dynamokv_ring::{NodeId, PartitionId, Placement};
@@ -72,11 +72,11 @@ pub(crate) fn is_relieved(view: &View, id: NodeId) -> bool {
 /// first. If a majority of the old owners is present, they take the place of an absent source.
 pub(super) fn with_sources(
     base: &Base,
-    facts: &ClusterFacts,
+    ring_state: &RingState,
     unreadable: &Unreadable,
 ) -> Result<Vec<GainedPartition>, Error> {
-    let current = facts.current_ring()?;
-    let (Some(change), Some(next)) = (facts.open_id(), facts.next_ring()?) else {
+    let current = ring_state.current_ring()?;
+    let (Some(change), Some(next)) = (ring_state.open_id(), ring_state.next_ring()?) else {
         return Ok(Vec::new());
     };
 
@@ -143,9 +143,9 @@ pub(super) fn with_sources(
 /// Returns the partitions that this node gains by the open change.
 pub(super) fn partitions(
     base: &Base,
-    facts: &ClusterFacts,
+    ring_state: &RingState,
 ) -> Result<BTreeSet<PartitionId>, Error> {
-    let gains = with_sources(base, facts, &Unreadable::default())?;
+    let gains = with_sources(base, ring_state, &Unreadable::default())?;
     Ok(gains.iter().map(GainedPartition::partition).collect())
 }
 
@@ -165,32 +165,32 @@ pub(super) struct Missed {
 pub(super) fn missed(
     base: &Base,
     catalog: &Catalog,
-    complete: &ClusterFacts,
-    now: &ClusterFacts,
+    complete: &RingState,
+    now: &RingState,
 ) -> Result<Missed, Error> {
     let mut missed = Missed::default();
-    let mut facts = complete.clone();
+    let mut ring_state = complete.clone();
     let mut ring = complete.current_ring()?;
 
-    while facts.current.number < now.current.number {
-        let Some(target) = choice::ring(catalog, now, facts.current.number + 1) else {
+    while ring_state.current.number < now.current.number {
+        let Some(target) = choice::ring(catalog, now, ring_state.current.number + 1) else {
             missed.gained.extend(ring.partition_ids());
             missed.lacks_changes = true;
             break;
         };
 
-        let next = facts.ring_of(&target)?;
+        let next = ring_state.ring_of(&target)?;
         let write_quorum = base.smallest_write_quorum(&ring);
         let gains = gained_partitions(&ring, &next, base.me, write_quorum, &BTreeSet::new())?;
         for id in gains.iter().map(GainedPartition::partition) {
             missed.gained.insert(id);
-            if facts.open.is_none() && !ring.owns(base.me, id) {
+            if ring_state.open.is_none() && !ring.owns(base.me, id) {
                 missed.outdated.insert(id);
             }
         }
 
-        facts.current = target;
-        facts.open = None;
+        ring_state.current = target;
+        ring_state.open = None;
         ring = next;
     }
 

@@ -69,7 +69,7 @@ fn handle_event(
             let waiting = base
                 .cluster
                 .gossip()
-                .with(|gossip| gossip.facts().is_none());
+                .with(|gossip| gossip.ring_state().is_none());
 
             // A node that knows its cluster stops only if it was removed. One that still waits to
             // be admitted stops at any refusal.

@@ -17,7 +17,10 @@ pub(crate) fn first_request(
     me: NodeId,
     dead: NodeId,
 ) -> NodeId {
-    let is_admitted = saved.facts.iter().any(|facts| facts.in_a_ring(me));
+    let is_admitted = saved
+        .ring_state
+        .iter()
+        .any(|ring_state| ring_state.in_a_ring(me));
     if config.inherits() && !is_admitted {
         me
     } else {
@@ -32,7 +35,7 @@ pub(super) async fn inherit(base: &Base) -> Result<(), Error> {
         return Ok(());
     };
     let is_due = gossip
-        .with(|gossip| gossip.facts().is_some() && gossip.local().replaces() == Some(base.me));
+        .with(|gossip| gossip.ring_state().is_some() && gossip.local().replaces() == Some(base.me));
     match is_due {
         true => replace(base, dead).await,
         false => Ok(()),
@@ -45,7 +48,7 @@ pub(super) async fn replace(base: &Base, dead: NodeId) -> Result<(), Error> {
 
     // A node that died while it joined is in no ring.
     let known = gossip.with(|gossip| {
-        let in_ring = gossip.facts()?.current.member(dead).cloned();
+        let in_ring = gossip.ring_state()?.current.member(dead).cloned();
         in_ring.or_else(|| gossip.member(dead).map(NodeState::member))
     });
     if let Some(member) = known {

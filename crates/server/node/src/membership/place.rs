@@ -30,10 +30,13 @@ impl Place {
         let wanted = ordered.as_ref().map(|it| it.given(&configured));
         let wanted = wanted.unwrap_or(configured);
 
-        let ring = saved.facts.as_ref().map(|facts| match &facts.open {
-            Some(open) => &open.target,
-            None => &facts.current,
-        });
+        let ring = saved
+            .ring_state
+            .as_ref()
+            .map(|ring_state| match &ring_state.open {
+                Some(open) => &open.target,
+                None => &ring_state.current,
+            });
         let me = NodeId(store.options().node);
         let Some((ring, member)) = ring.and_then(|ring| Some((ring, ring.member(me)?))) else {
             return Ok(Self::accepted(wanted));

@@ -118,14 +118,15 @@ fn is_name(address: &str) -> bool {
 }
 
 fn misses_no_member(gossip: &Gossip) -> bool {
-    let facts = gossip.facts();
-    facts.is_some_and(|facts| facts.needed().into_iter().all(|id| gossip.is_live(id)))
+    let ring_state = gossip.ring_state();
+    ring_state
+        .is_some_and(|ring_state| ring_state.needed().into_iter().all(|id| gossip.is_live(id)))
 }
 
 /// Contacts the listed addresses in turn, from the one after the last call's.
 fn contact(gossip: &mut Gossip, listed: &BTreeSet<String>, turn: &mut usize) {
     // A founder needs the answer of each address, also if gossip has brought word of its node.
-    let has_cluster = gossip.facts().is_some();
+    let has_cluster = gossip.ring_state().is_some();
     let live = BTreeSet::from_iter(gossip.live().filter_map(|id| gossip.address_of(id)));
     let is_due = |address: &&String| !(has_cluster && live.contains(address.as_str()));
     let due = Vec::from_iter(listed.iter().filter(is_due).cloned());

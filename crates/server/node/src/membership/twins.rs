@@ -111,7 +111,7 @@ fn obstacle(
     twin: NodeId,
     opinion: &str,
 ) -> Option<String> {
-    let members = &gossip.facts()?.current;
+    let members = &gossip.ring_state()?.current;
     let Some(member) = members.member(twin).filter(|_| opinion != ADDRESS) else {
         return Some("that member has another name, or its join has not ended".to_owned());
     };
@@ -165,12 +165,13 @@ fn opinion_of(gossip: &Gossip, member: NodeId) -> Option<(NodeId, &str)> {
 
 fn is_member(gossip: &Gossip, id: NodeId) -> bool {
     gossip
-        .facts()
-        .is_some_and(|facts| facts.current.contains(id))
+        .ring_state()
+        .is_some_and(|ring_state| ring_state.current.contains(id))
 }
 
 /// Returns whether a node wants to join, and is in no ring yet.
 fn is_outside(gossip: &Gossip, state: &NodeState) -> bool {
-    let facts = gossip.facts();
-    state.profile.status.wants_in() && facts.is_some_and(|facts| !facts.in_a_ring(state.id))
+    let ring_state = gossip.ring_state();
+    state.profile.status.wants_in()
+        && ring_state.is_some_and(|ring_state| !ring_state.in_a_ring(state.id))
 }

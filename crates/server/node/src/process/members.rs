@@ -38,11 +38,11 @@ impl Node {
         let names = parts.node_names().borrow().clone();
 
         parts.gossip().with(|gossip| {
-            let Some(facts) = gossip.facts() else {
+            let Some(ring_state) = gossip.ring_state() else {
                 return Vec::new();
             };
-            let mut ids = facts.needed();
-            ids.extend(facts.current.ids());
+            let mut ids = ring_state.needed();
+            ids.extend(ring_state.current.ids());
             ids.extend(gossip.live());
 
             let member = |id| Member {

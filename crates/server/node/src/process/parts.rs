@@ -343,7 +343,10 @@ fn start(
         &around.address,
         around.random_seed,
     )?;
-    let partitions = saved.facts.as_ref().map_or(0, |facts| facts.partitions);
+    let partitions = saved
+        .ring_state
+        .as_ref()
+        .map_or(0, |ring_state| ring_state.partitions);
     let cluster = Arc::new(ViewPublisher::new(
         me,
         config.quorums(),

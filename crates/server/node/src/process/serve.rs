@@ -108,7 +108,7 @@ async fn member(
         let knows_none = node
             .parts()
             .gossip()
-            .with(|gossip| gossip.facts().is_none());
+            .with(|gossip| gossip.ring_state().is_none());
         if knows_none && config.seeds.is_empty() {
             say(NO_CLUSTER);
         }

@@ -84,7 +84,10 @@ pub(crate) fn load_membership(
     bootstrap: &Bootstrap,
 ) -> Result<SavedMembership, Error> {
     let mut old = saved_state::load(store)?;
-    let in_a_ring = old.facts.as_ref().is_some_and(|facts| facts.in_a_ring(me));
+    let in_a_ring = old
+        .ring_state
+        .as_ref()
+        .is_some_and(|ring_state| ring_state.in_a_ring(me));
     // The disk may have lost the ring and kept the mark of a member. That proves no removal, and the
     // node learns the ring from the others, as one with an empty disk does.
     old.member &= in_a_ring || old.leaving || !store.engine().lost_synced_writes();
@@ -96,7 +99,9 @@ pub(crate) fn load_membership(
         return Err(Error::Removed);
     }
     match bootstrap.at_start() {
-        Some(facts) if old.facts.is_none() => bootstrap_cluster(store, old, facts, bootstrap),
+        Some(ring_state) if old.ring_state.is_none() => {
+            bootstrap_cluster(store, old, ring_state, bootstrap)
+        }
         _ => Ok(old),
     }
 }
@@ -163,8 +168,8 @@ pub(crate) fn start_gossip(
     gossip.set_ring_rules(RING_RULES);
     gossip.grow_replicas_to(config.replicas_goal().unwrap_or_default());
     gossip.remember(saved.nodes.values().cloned());
-    if let Some(facts) = saved.facts.clone() {
-        gossip.set_facts(facts)?;
+    if let Some(ring_state) = saved.ring_state.clone() {
+        gossip.set_ring_state(ring_state)?;
     }
     if saved.shrunk {
         reach::announce_shrunk(&mut gossip)?;
@@ -174,9 +179,9 @@ pub(crate) fn start_gossip(
 
 fn status_at_start(saved: &SavedMembership, id: NodeId, replaces: bool) -> Status {
     let member = saved
-        .facts
+        .ring_state
         .as_ref()
-        .is_some_and(|facts| facts.current.contains(id));
+        .is_some_and(|ring_state| ring_state.current.contains(id));
     match (saved.leaving, member) {
         (true, _) => Status::Leaving,
         (false, true) => Status::Up,

@@ -73,8 +73,8 @@ pub(crate) fn check(store: &ObjectStore, identity: u128) -> Result<Option<Moved>
         return Ok(None);
     }
 
-    let facts = saved_state::facts_in(store.engine().as_ref())?;
-    let has_others = facts.is_some_and(|facts| facts.current.members.len() > 1);
+    let ring_state = saved_state::ring_state_in(store.engine().as_ref())?;
+    let has_others = ring_state.is_some_and(|ring_state| ring_state.current.members.len() > 1);
     if saved.is_some() && has_others && !planted::is("copy-trusted") {
         if store.opened() == Opened::Clean {
             return Ok(Some(Moved { identity }));

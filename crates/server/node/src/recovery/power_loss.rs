@@ -16,7 +16,10 @@ pub(crate) fn check(store: &ObjectStore, durability: DurabilityMode) -> Result<(
     let before = store.meta_get(BOOT)?.unwrap_or_default();
 
     // A node that was killed in its first start has no boot id, but has acknowledged nothing either.
-    let has_served = !matches!(saved_state::facts_in(store.engine().as_ref()), Ok(None));
+    let has_served = !matches!(
+        saved_state::ring_state_in(store.engine().as_ref()),
+        Ok(None)
+    );
     if has_served && may_have_lost_writes(store.opened(), durability, &before, boot.as_bytes()) {
         tracing::warn!(
             "the machine may have lost power, and `durability` does not wait for the disk: \

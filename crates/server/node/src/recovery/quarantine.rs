@@ -160,7 +160,7 @@ impl Quarantine {
 
         Self {
             last,
-            has_age: saved.is_some() && membership.facts.is_some(),
+            has_age: saved.is_some() && membership.ring_state.is_some(),
             latest: Mutex::new(Latest {
                 record: last,
                 is_confirmed: false,

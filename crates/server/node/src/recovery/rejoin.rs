@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use dynamokv_gossip::ClusterFacts;
+use dynamokv_gossip::RingState;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Engine, ObjectStore, StoreOptions, planted};
 
@@ -62,7 +62,7 @@ pub fn rejoin(engine: Arc<dyn Engine>, request: &Rejoin) -> Result<NodeId, Error
         ObjectStore::open(Arc::clone(&engine), options)
     };
     let store = open(owner)?;
-    let Some(facts) = saved_state::load(&store)?.facts else {
+    let Some(ring_state) = saved_state::load(&store)?.ring_state else {
         return Err(refused("its node was never a member of a cluster"));
     };
     if !request.force {
@@ -81,7 +81,7 @@ pub fn rejoin(engine: Arc<dyn Engine>, request: &Rejoin) -> Result<NodeId, Error
         };
         saved_state::save_liveness_blocking(&store, alive)?;
     }
-    saved_state::save_rejoining(&store, &as_known_to_a_newcomer(facts))?;
+    saved_state::save_rejoining(&store, &as_known_to_a_newcomer(ring_state))?;
     Ok(request.node)
 }
 
@@ -144,8 +144,8 @@ fn check(store: &ObjectStore, request: &Rejoin) -> Result<(), String> {
 
 /// Keeps the identity of the cluster, so that the node joins no other one, with a ring number that
 /// is older than that of any member.
-fn as_known_to_a_newcomer(mut facts: ClusterFacts) -> ClusterFacts {
-    facts.open = None;
-    facts.current.number = 0;
-    facts
+fn as_known_to_a_newcomer(mut ring_state: RingState) -> RingState {
+    ring_state.open = None;
+    ring_state.current.number = 0;
+    ring_state
 }

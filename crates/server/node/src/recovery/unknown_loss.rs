@@ -37,7 +37,7 @@ pub(crate) fn refuse(engine: &dyn Engine, config: &NodeConfig) -> Result<(), Err
         return Ok(());
     };
     let has_only_copies = config.standalone
-        || match saved_state::facts_in(engine)?.map(|facts| facts.current) {
+        || match saved_state::ring_state_in(engine)?.map(|ring_state| ring_state.current) {
             // A founder that is still alone has acknowledged writes only if one copy suffices.
             Some(ring) => ring.replicas < 2 || ring.members.len() < 2 && config.write_quorum == 1,
             None => config.copies() < 2,

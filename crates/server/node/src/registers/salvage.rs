@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynamokv_coordinator::patience::call_patiently;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
-use dynamokv_gossip::{ClusterFacts, Gossip, Status};
+use dynamokv_gossip::{Gossip, RingState, Status};
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::{ObjectKey, planted};
 use futures_util::future::try_join_all;
@@ -89,7 +89,7 @@ fn holders(gossip: &Gossip) -> BTreeSet<NodeId> {
         state.profile.status == Status::Leaving
             || state.stage_mark().is_some() && gossip.is_live(state.id)
     });
-    let in_rings = gossip.facts().into_iter().flat_map(ClusterFacts::needed);
+    let in_rings = gossip.ring_state().into_iter().flat_map(RingState::needed);
     in_rings.chain(others.map(|state| state.id)).collect()
 }
 

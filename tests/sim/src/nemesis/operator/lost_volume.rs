@@ -54,8 +54,8 @@ impl Operator {
         let has_both = |gossip: &mut Gossip| {
             let is_twin = gossip.twin_of(heir).is_some_and(|twin| twin.member == gone);
             let has_heir = gossip
-                .facts()
-                .is_some_and(|facts| facts.current.contains(heir));
+                .ring_state()
+                .is_some_and(|ring_state| ring_state.current.contains(heir));
             is_twin && has_heir && !is_being_removed(gossip, gone)
         };
 

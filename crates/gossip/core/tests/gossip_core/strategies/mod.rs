@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_gossip_core::{
-    Ack, Delta, Digest, FORMAT_VERSION, FactsDigest, FactsPart, FactsState, Header, Heartbeat,
-    HeartbeatBlock, HeartbeatBucket, IndirectAck, KeySpan, Message, News, PingRequest, Profile,
-    Status, Syn, SynAck, Versioned,
+    Ack, Delta, Digest, FORMAT_VERSION, Header, Heartbeat, HeartbeatBlock, HeartbeatBucket,
+    IndirectAck, KeySpan, Message, News, PingRequest, Profile, RingStateDigest, RingStatePart,
+    RingStateProgress, Status, Syn, SynAck, Versioned,
 };
 use dynamokv_ring::NodeId;
 use proptest::collection::vec;
@@ -22,32 +22,34 @@ pub fn message() -> impl Strategy<Value = Message> {
             any::<u64>(),
             vec(any::<u32>(), 0..5),
             beats(),
-            facts_state()
+            ring_state_progress()
         )
-            .prop_map(|(header, view, buckets, beats, facts)| Message::Syn(Syn {
-                header,
-                view,
-                buckets,
-                beats,
-                facts
-            })),
+            .prop_map(
+                |(header, view, buckets, beats, ring_state)| Message::Syn(Syn {
+                    header,
+                    view,
+                    buckets,
+                    beats,
+                    ring_state
+                })
+            ),
         (
             header(),
             vec(span(), 0..3),
             vec(digest(), 0..4),
             beats(),
-            facts_state(),
+            ring_state_progress(),
             option::of(part()),
             option::of(any::<u64>())
         )
             .prop_map(
-                |(header, spans, digests, beats, facts, part, heard_of_receiver)| {
+                |(header, spans, digests, beats, ring_state, part, heard_of_receiver)| {
                     Message::SynAck(SynAck {
                         header,
                         spans,
                         digests,
                         beats,
-                        facts,
+                        ring_state,
                         part,
                         heard_of_receiver,
                     })
@@ -157,26 +159,26 @@ fn beats() -> impl Strategy<Value = HeartbeatBlock> {
         })
 }
 
-fn facts_digest() -> impl Strategy<Value = FactsDigest> {
-    (any::<u64>(), option::of(node())).prop_map(|(number, open)| FactsDigest { number, open })
+fn ring_state_digest() -> impl Strategy<Value = RingStateDigest> {
+    (any::<u64>(), option::of(node())).prop_map(|(number, open)| RingStateDigest { number, open })
 }
 
-fn facts_state() -> impl Strategy<Value = FactsState> {
+fn ring_state_progress() -> impl Strategy<Value = RingStateProgress> {
     (
-        option::of(facts_digest()),
-        option::of((facts_digest(), any::<u32>())),
+        option::of(ring_state_digest()),
+        option::of((ring_state_digest(), any::<u32>())),
     )
-        .prop_map(|(known, partial)| FactsState { known, partial })
+        .prop_map(|(known, partial)| RingStateProgress { known, partial })
 }
 
-fn part() -> impl Strategy<Value = FactsPart> {
+fn part() -> impl Strategy<Value = RingStatePart> {
     (
-        facts_digest(),
+        ring_state_digest(),
         any::<u32>(),
         any::<u32>(),
         vec(any::<u8>(), 0..9),
     )
-        .prop_map(|(digest, total, offset, bytes)| FactsPart {
+        .prop_map(|(digest, total, offset, bytes)| RingStatePart {
             digest,
             total,
             offset,

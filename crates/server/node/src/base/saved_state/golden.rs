@@ -48,7 +48,7 @@ async fn the_entries_are_stable() {
         process: 5,
     };
     let membership = SavedMembership {
-        facts: None,
+        ring_state: None,
         mark: Some(StageMark {
             change,
             stage: Stage::Streamed,

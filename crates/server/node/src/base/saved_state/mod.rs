@@ -9,8 +9,8 @@ mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dynamokv_gossip::{ClusterFacts, Gossip, KEY_JOINT_REMOVAL, KEY_REMOVE, KnownNode, StageMark};
-use dynamokv_handoff::store::{decode_facts, encode_facts};
+use dynamokv_gossip::{Gossip, KEY_JOINT_REMOVAL, KEY_REMOVE, KnownNode, RingState, StageMark};
+use dynamokv_handoff::store::{decode_ring_state, encode_ring_state};
 use dynamokv_register::Acceptor;
 use dynamokv_ring::{NodeId, PartitionId};
 use dynamokv_storage::{Batch, Engine, ObjectStore};
@@ -22,8 +22,8 @@ pub(crate) use self::request::{
 };
 use crate::Error;
 
-/// [`ClusterFacts`], encoded by `rpc`.
-const FACTS: &str = "cluster/facts";
+/// [`RingState`], encoded by `rpc`.
+const RING_STATE: &str = "cluster/facts";
 const FOUNDER: &str = "cluster/founder";
 /// Exists while this node has all that it has promised or accepted for the catalog.
 pub(crate) const CATALOG_VOTER: &str = "catalog/voter";
@@ -64,7 +64,7 @@ const ALL: &str = "all";
 /// The durable part of what a node knows of the cluster and has told it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SavedMembership {
-    pub(crate) facts: Option<ClusterFacts>,
+    pub(crate) ring_state: Option<RingState>,
     /// The stage that this node gossiped last.
     pub(crate) mark: Option<StageMark>,
     /// The removals that this node has confirmed to an operator.
@@ -114,7 +114,7 @@ impl SavedMembership {
     /// Returns whether the data directory was emptied since the node became a member: it is one
     /// now, but knew no cluster at its start.
     fn was_emptied(&self, before: &Self) -> bool {
-        self.member && !before.member && before.facts.is_none()
+        self.member && !before.member && before.ring_state.is_none()
     }
 }
 
@@ -223,19 +223,19 @@ pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {
     if !why.is_empty() {
         return Err(Error::OlderDisk { why });
     }
-    let facts = store
-        .meta_get(FACTS)?
-        .map(|bytes| decode_facts(&bytes))
+    let ring_state = store
+        .meta_get(RING_STATE)?
+        .map(|bytes| decode_ring_state(&bytes))
         .transpose()?;
     let address = text(DUPLICATE_OF)?;
-    if let Some(facts) = facts.as_ref().filter(|_| !address.is_empty()) {
-        let cluster = facts.cluster_name.clone();
+    if let Some(ring_state) = ring_state.as_ref().filter(|_| !address.is_empty()) {
+        let cluster = ring_state.cluster_name.clone();
         return Err(Error::SecondCluster { cluster, address });
     }
 
     let mark = Some(text(MARK)?).filter(|mark| !mark.is_empty());
     Ok(SavedMembership {
-        facts,
+        ring_state,
         mark: mark
             .map(|mark| mark.parse())
             .transpose()
@@ -259,9 +259,9 @@ pub(crate) fn load(store: &ObjectStore) -> Result<SavedMembership, Error> {
 }
 
 /// Saves this node as the first member of a new cluster.
-pub(crate) fn save_new_cluster(store: &ObjectStore, facts: &ClusterFacts) -> Result<(), Error> {
+pub(crate) fn save_new_cluster(store: &ObjectStore, ring_state: &RingState) -> Result<(), Error> {
     let mut batch = Batch::new();
-    ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
+    ObjectStore::stage_meta(&mut batch, RING_STATE, encode_ring_state(ring_state));
     ObjectStore::stage_meta(&mut batch, FOUNDER, "yes");
     store.write(batch)?;
     // `meta_put` syncs, and so makes the batch before it durable as well.
@@ -365,9 +365,9 @@ pub(crate) fn lacks_only_latest(store: &ObjectStore) -> Result<bool, Error> {
 }
 
 /// Reads the facts of the cluster before the store is opened.
-pub(crate) fn facts_in(engine: &dyn Engine) -> Result<Option<ClusterFacts>, Error> {
-    let bytes = ObjectStore::meta_in(engine, FACTS)?;
-    Ok(bytes.map(|bytes| decode_facts(&bytes)).transpose()?)
+pub(crate) fn ring_state_in(engine: &dyn Engine) -> Result<Option<RingState>, Error> {
+    let bytes = ObjectStore::meta_in(engine, RING_STATE)?;
+    Ok(bytes.map(|bytes| decode_ring_state(&bytes)).transpose()?)
 }
 
 /// Saves that every partition needs a refill, since the engine has lost synced writes. Must run
@@ -379,7 +379,8 @@ pub(crate) fn save_refill_after_loss(engine: &dyn Engine) -> Result<(), Error> {
     stage_lost_votes(&mut batch);
 
     // A node with the only copies starts only after its operator has accepted the loss.
-    let has_only_copies = matches!(facts_in(engine), Ok(Some(facts)) if facts.current.replicas < 2);
+    let has_only_copies =
+        matches!(ring_state_in(engine), Ok(Some(ring_state)) if ring_state.current.replicas < 2);
     if !has_only_copies {
         ObjectStore::stage_meta(&mut batch, DISK_LOSS, "yes");
     }
@@ -392,10 +393,10 @@ pub(crate) fn save_refill_after_loss(engine: &dyn Engine) -> Result<(), Error> {
 /// refill.
 pub(crate) fn save_restored_cluster(
     store: &ObjectStore,
-    facts: &ClusterFacts,
+    ring_state: &RingState,
 ) -> Result<(), Error> {
     let mut batch = Batch::new();
-    ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
+    ObjectStore::stage_meta(&mut batch, RING_STATE, encode_ring_state(ring_state));
     stage_nodes(&mut batch, &BTreeMap::new());
     ObjectStore::stage_meta(&mut batch, REFILL, "");
     ObjectStore::stage_meta_removal(&mut batch, JOINT_REMOVAL);
@@ -451,9 +452,9 @@ pub(crate) fn has_rejoined(store: &ObjectStore) -> Result<bool, Error> {
 
 /// Saves the cluster for a node that is about to join it under a new id. The addresses of other
 /// nodes stay known.
-pub(crate) fn save_rejoining(store: &ObjectStore, facts: &ClusterFacts) -> Result<(), Error> {
+pub(crate) fn save_rejoining(store: &ObjectStore, ring_state: &RingState) -> Result<(), Error> {
     let mut batch = Batch::new();
-    ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
+    ObjectStore::stage_meta(&mut batch, RING_STATE, encode_ring_state(ring_state));
     stage_lost_votes(&mut batch);
     for entry in [
         MARK,
@@ -490,12 +491,12 @@ pub(crate) async fn save(
     new: &SavedMembership,
 ) -> Result<(), Error> {
     let mut batch = Batch::new();
-    if let Some(facts) = new
-        .facts
+    if let Some(ring_state) = new
+        .ring_state
         .as_ref()
-        .filter(|facts| old.facts.as_ref() != Some(facts))
+        .filter(|ring_state| old.ring_state.as_ref() != Some(ring_state))
     {
-        ObjectStore::stage_meta(&mut batch, FACTS, encode_facts(facts));
+        ObjectStore::stage_meta(&mut batch, RING_STATE, encode_ring_state(ring_state));
     }
     if let Some(mark) = new.mark.filter(|mark| old.mark != Some(*mark)) {
         ObjectStore::stage_meta(&mut batch, MARK, mark.to_string());

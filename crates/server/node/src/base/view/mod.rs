@@ -16,7 +16,7 @@ use arc_swap::ArcSwap;
 use dynamokv_api::NodeNames;
 use dynamokv_coordinator::quorum::PeerHealth;
 use dynamokv_coordinator::{Fence, Membership, View};
-use dynamokv_gossip::{ClusterFacts, Gossip, GossipHandle, KEY_RECOVERING, Stage, StageMark};
+use dynamokv_gossip::{Gossip, GossipHandle, KEY_RECOVERING, RingState, Stage, StageMark};
 use dynamokv_handoff::repair::node::OwnPartitionsCache;
 use dynamokv_handoff::store::ClusterRings;
 use dynamokv_ring::{NodeId, PartitionId, Placement};
@@ -80,7 +80,7 @@ impl ViewPublisher {
         assumed_live: BTreeSet<NodeId>,
         forgotten: BTreeSet<PartitionId>,
     ) -> Result<Self, crate::Error> {
-        let rings = gossip.with(|gossip| ClusterRings::of(gossip.facts()))?;
+        let rings = gossip.with(|gossip| ClusterRings::of(gossip.ring_state()))?;
         let inputs = ViewInputs {
             mark,
             // Seals are not saved, so a start assumes one.
@@ -179,10 +179,11 @@ impl ViewPublisher {
     }
 
     /// Makes this node the first member of a new cluster. It needs no refill.
-    pub(crate) fn bootstrap_cluster(&self, facts: ClusterFacts) -> Result<(), crate::Error> {
+    pub(crate) fn bootstrap_cluster(&self, ring_state: RingState) -> Result<(), crate::Error> {
         let mut inputs = self.inputs.lock();
-        inputs.rings = ClusterRings::of(Some(&facts))?;
-        self.gossip.with(|gossip| gossip.set_facts(facts))?;
+        inputs.rings = ClusterRings::of(Some(&ring_state))?;
+        self.gossip
+            .with(|gossip| gossip.set_ring_state(ring_state))?;
         self.republish(inputs);
         Ok(())
     }
@@ -195,14 +196,14 @@ impl ViewPublisher {
     fn republish(&self, mut inputs: MutexGuard<'_, ViewInputs>) -> u64 {
         let old = self.view.load_full();
         let view = self.gossip.with(|gossip| {
-            let facts = gossip.facts();
-            let was_unknown = inputs.rings.facts().is_none();
-            let rings_of = inputs.rings.facts();
-            let is_allowed = rings_of.zip(facts).is_none_or(|(old, new)| {
+            let ring_state = gossip.ring_state();
+            let was_unknown = inputs.rings.ring_state().is_none();
+            let rings_of = inputs.rings.ring_state();
+            let is_allowed = rings_of.zip(ring_state).is_none_or(|(old, new)| {
                 new.current.number <= old.current.number.max(inputs.allowed_ring)
             });
-            if is_allowed && rings_of != facts {
-                match ClusterRings::of(facts) {
+            if is_allowed && rings_of != ring_state {
+                match ClusterRings::of(ring_state) {
                     Ok(rings) => inputs.rings = rings,
                     // Gossip accepts valid facts only.
                     Err(error) => {
@@ -213,7 +214,9 @@ impl ViewPublisher {
 
             // A node saves the facts before it becomes a member. If the first facts that it gets
             // already list it, its disk was emptied since.
-            if was_unknown && facts.is_some_and(|facts| facts.current.contains(self.me)) {
+            if was_unknown
+                && ring_state.is_some_and(|ring_state| ring_state.current.contains(self.me))
+            {
                 tracing::warn!(
                     "data directory of a member was emptied: all partitions are refilled"
                 );
@@ -438,8 +441,8 @@ mod tests {
         let now = std::time::Instant::now();
         let local = LocalNode::new(me, 1, "n1:7070");
         let mut gossip = Gossip::new(Config::new("test"), local, Vec::new(), 1, now).unwrap();
-        let facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(me)).unwrap();
-        gossip.set_facts(facts).unwrap();
+        let ring_state = RingState::bootstrap(1, "test", 8, 3, Member::new(me)).unwrap();
+        gossip.set_ring_state(ring_state).unwrap();
         let quorums = NodeConfig::default().quorums();
         let gossip = GossipHandle::new(gossip);
         let members = ViewPublisher::new(me, quorums, gossip, None, [].into(), [].into());

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use dynamokv_api::{ClusterSettings, KeyspaceSettings};
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{ClusterFacts, Gossip};
+use dynamokv_gossip::{Gossip, RingState};
 use dynamokv_ring::{NodeId, TokenRange};
 use dynamokv_storage::{Batch, Keyspace, ObjectStore, planted};
 
@@ -100,7 +100,10 @@ pub(super) fn missing(gossip: &Gossip) -> Vec<NodeId> {
         gossip.is_live(id) && text.parse::<ClusterSettings>().unwrap_or_default() == own
     };
 
-    let members = gossip.facts().map(ClusterFacts::needed).unwrap_or_default();
+    let members = gossip
+        .ring_state()
+        .map(RingState::needed)
+        .unwrap_or_default();
     let awaited = &members - &gossip.given_up();
     let mut missing = Vec::from_iter(awaited.iter().copied().filter(|id| !agrees(*id)));
     if planted::is("majority-migrates") && 2 * missing.len() < awaited.len() {

@@ -1,7 +1,7 @@
 //! Tells the releases of the other members by the features that they gossip.
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{ClusterFacts, Gossip};
+use dynamokv_gossip::{Gossip, RingState};
 use dynamokv_ring::NodeId;
 
 use super::record;
@@ -72,6 +72,6 @@ pub(super) fn refuse_older(base: &Base) {
 }
 
 fn members(gossip: &Gossip) -> impl Iterator<Item = NodeId> {
-    let members = gossip.facts().map(ClusterFacts::needed);
+    let members = gossip.ring_state().map(RingState::needed);
     members.unwrap_or_default().into_iter()
 }

@@ -74,7 +74,11 @@ pub(super) fn withdraw(base: &Base) -> Result<(), Error> {
 /// Puts durable records in force, and gossips them.
 fn apply(base: &Base, metadata: &Metadata, records: &Records) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
-    let cluster = gossip.with(|gossip| gossip.facts().map_or(0, |facts| facts.cluster_id));
+    let cluster = gossip.with(|gossip| {
+        gossip
+            .ring_state()
+            .map_or(0, |ring_state| ring_state.cluster_id)
+    });
     let valid = &metadata.tokens.valid;
     valid.replace(cluster, records.values().cloned());
 

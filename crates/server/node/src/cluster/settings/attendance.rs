@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use dynamokv_coordinator::Membership;
 use dynamokv_coordinator::quorum::PeerHealth;
-use dynamokv_gossip::{ClusterFacts, Status};
+use dynamokv_gossip::{RingState, Status};
 use dynamokv_ring::NodeId;
 
 use crate::base::Base;
@@ -44,7 +44,10 @@ impl Attendance {
         });
 
         base.cluster.gossip().with(|gossip| {
-            let mut members = gossip.facts().map(ClusterFacts::needed).unwrap_or_default();
+            let mut members = gossip
+                .ring_state()
+                .map(RingState::needed)
+                .unwrap_or_default();
             let leaving: BTreeSet<NodeId> = gossip
                 .members()
                 .filter(|state| state.profile.status == Status::Leaving)

@@ -102,8 +102,8 @@ impl Rollout {
 /// Returns the switches that were never set and that all members support, if this node is a member.
 fn switches_to_come(gossip: &Gossip) -> Vec<&'static str> {
     let settings = gossip.settings();
-    let facts = gossip.facts();
-    let is_member = facts.is_some_and(|facts| facts.current.contains(gossip.id()));
+    let ring_state = gossip.ring_state();
+    let is_member = ring_state.is_some_and(|ring_state| ring_state.current.contains(gossip.id()));
 
     let is_to_come = |name: &&str| {
         is_member && settings.get(name).is_none() && gossip.unaware_of(name).is_empty()

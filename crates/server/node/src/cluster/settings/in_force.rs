@@ -141,10 +141,11 @@ impl InForce {
         }
 
         // Apply tokens and denials.
-        let cluster = self
-            .cluster
-            .gossip()
-            .with(|gossip| gossip.facts().map_or(0, |facts| facts.cluster_id));
+        let cluster = self.cluster.gossip().with(|gossip| {
+            gossip
+                .ring_state()
+                .map_or(0, |ring_state| ring_state.cluster_id)
+        });
         let are_all_tokens = !tokens.is_empty() && tokens.len() == changes.entries.len();
         self.tokens.apply(cluster, tokens);
         if has_denials {

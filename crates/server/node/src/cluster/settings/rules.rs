@@ -173,9 +173,12 @@ fn check_replicas(base: &Base, ordered: Option<usize>) -> Result<(), AdminError>
 /// Returns the number of replicas after the open membership change.
 fn kept_replicas(base: &Base) -> Option<usize> {
     base.cluster.gossip().with(|gossip| {
-        let facts = gossip.facts()?;
-        let open = facts.open.as_ref();
-        Some(open.map_or(&facts.current, |open| &open.target).replicas)
+        let ring_state = gossip.ring_state()?;
+        let open = ring_state.open.as_ref();
+        Some(
+            open.map_or(&ring_state.current, |open| &open.target)
+                .replicas,
+        )
     })
 }
 

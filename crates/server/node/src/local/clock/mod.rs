@@ -174,7 +174,9 @@ impl Clock {
 
         // Compare with the clocks of the other members.
         let (mut time, is_alone) = self.gossip.with(|gossip| {
-            let members = gossip.facts().map(|facts| facts.current.members.len());
+            let members = gossip
+                .ring_state()
+                .map(|ring_state| ring_state.current.members.len());
             let time = gossip.cluster_time(at.into_std(), machine_ms);
             (time, members == Some(1))
         });

@@ -2,7 +2,7 @@ use std::num::NonZeroU64;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use dynamokv_gossip::{ClusterFacts, Config, FORMAT_VERSION, Gossip, Header, LocalNode};
+use dynamokv_gossip::{Config, FORMAT_VERSION, Gossip, Header, LocalNode, RingState};
 use dynamokv_ring::{Member, NodeId};
 use tokio::time::advance;
 
@@ -25,9 +25,9 @@ impl Node {
         let local = LocalNode::new(NodeId(1), 1, "a:1");
         let now = began.into_std();
         let mut gossip = Gossip::new(Config::new("test"), local, Vec::new(), 1, now).unwrap();
-        let mut facts = ClusterFacts::bootstrap(1, "test", 8, 3, Member::new(NodeId(1))).unwrap();
-        facts.current.members = (1..=members).map(|id| Member::new(NodeId(id))).collect();
-        gossip.set_facts(facts).unwrap();
+        let mut ring_state = RingState::bootstrap(1, "test", 8, 3, Member::new(NodeId(1))).unwrap();
+        ring_state.current.members = (1..=members).map(|id| Member::new(NodeId(id))).collect();
+        gossip.set_ring_state(ring_state).unwrap();
         let ahead = Arc::clone(&ahead_ms);
         let machine = Arc::new(move || true_ms(began).wrapping_add_signed(ahead.load(Relaxed)));
         let clock = Clock::new(&NodeConfig::default(), machine, GossipHandle::new(gossip));

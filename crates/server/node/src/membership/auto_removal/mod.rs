@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{ClusterFacts, KEY_RECOVERING};
+use dynamokv_gossip::{KEY_RECOVERING, RingState};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted;
 use parking_lot::Mutex;
@@ -83,7 +83,7 @@ impl AutoRemoval {
         let mut note_at = Instant::now();
         loop {
             worker.rest(base.config.gossip_interval()).await;
-            let Some(members) = gossip.with(|gossip| Some(gossip.facts()?.needed())) else {
+            let Some(members) = gossip.with(|gossip| Some(gossip.ring_state()?.needed())) else {
                 continue;
             };
 
@@ -154,8 +154,9 @@ fn end_if_orphaned(base: &Base, overdue: &BTreeSet<NodeId>, word: &Word) -> Resu
 
     base.cluster.gossip().with(|gossip| {
         let gone = word.gone(gossip, overdue);
-        let are_all_gone = |facts: &ClusterFacts| facts.current.ids().all(|id| gone.contains(&id));
-        let is_orphaned = !has_own_records && gossip.facts().is_some_and(are_all_gone);
+        let are_all_gone =
+            |ring_state: &RingState| ring_state.current.ids().all(|id| gone.contains(&id));
+        let is_orphaned = !has_own_records && gossip.ring_state().is_some_and(are_all_gone);
 
         gossip.set_kv(KEY_ORPHANED, if is_orphaned { "yes" } else { "" })?;
         match gossip

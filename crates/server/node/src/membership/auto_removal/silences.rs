@@ -25,7 +25,7 @@ struct Seen {
 impl Silences {
     /// Notes a round. O(members).
     pub(super) fn note(&mut self, gossip: &Gossip) {
-        let members = gossip.facts().map(|facts| facts.needed());
+        let members = gossip.ring_state().map(|ring_state| ring_state.needed());
         let mut members = members.unwrap_or_default();
         members.remove(&gossip.id());
         self.0.retain(|id, _| members.contains(id));

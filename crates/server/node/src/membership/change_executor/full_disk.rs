@@ -12,7 +12,7 @@
 use std::future::pending;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{ChangeId, ClusterFacts, Gossip, Stage, StageMark};
+use dynamokv_gossip::{ChangeId, Gossip, RingState, Stage, StageMark};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted;
 use tokio::time::sleep;
@@ -67,27 +67,27 @@ impl ChangeExecutor {
 
     pub(super) async fn stream_to_full_disk(
         &self,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         change: ChangeId,
     ) -> Result<(), Error> {
         let is_relieved = gains::is_relieved(&self.base.cluster.view(), self.base.me);
         let copied = async {
             if !is_relieved {
-                return self.copy_all(facts, change).await;
+                return self.copy_all(ring_state, change).await;
             }
 
             self.defer_gains(change).await?;
             tokio::select! {
                 biased;
-                copied = self.copy_all(facts, change) => copied,
-                failed = self.lend_reserve(facts) => failed.map(|never| never),
+                copied = self.copy_all(ring_state, change) => copied,
+                failed = self.lend_reserve(ring_state) => failed.map(|never| never),
             }
         };
 
         tokio::select! {
             biased;
             copied = copied => copied,
-            never = self.tell_shortfall(facts, is_relieved) => never,
+            never = self.tell_shortfall(ring_state, is_relieved) => never,
         }
     }
 
@@ -107,18 +107,18 @@ impl ChangeExecutor {
     }
 
     /// Lets the gained partitions use the reserve, once the others have had time to go on.
-    async fn lend_reserve(&self, facts: &ClusterFacts) -> Result<!, Error> {
+    async fn lend_reserve(&self, ring_state: &RingState) -> Result<!, Error> {
         let base = &self.base;
         sleep(base.config.gossip_interval() * GRACE_INTERVALS).await;
 
         let view = base.cluster.view();
-        let gained = gains::partitions(base, facts)?.into_iter();
+        let gained = gains::partitions(base, ring_state)?.into_iter();
         let lend = |id| base.store.lend_reserve(view.current.range_of(id));
         let _loans = Vec::from_iter(gained.map(lend));
         pending().await
     }
 
-    async fn tell_shortfall(&self, facts: &ClusterFacts, is_relieved: bool) -> ! {
+    async fn tell_shortfall(&self, ring_state: &RingState, is_relieved: bool) -> ! {
         let base = &self.base;
         if is_relieved {
             // Until the reserve has been tried too, the operator may have nothing to do.
@@ -128,7 +128,10 @@ impl ChangeExecutor {
         let estimate = Estimate(base);
         let mut peak = None;
         loop {
-            let lacking = base.blocking.run(async { self.lacking_bytes(facts) }).await;
+            let lacking = base
+                .blocking
+                .run(async { self.lacking_bytes(ring_state) })
+                .await;
             let space = base.store.engine().disk_space();
             let bytes = space.zip(lacking.ok());
             let bytes = bytes.map(|(space, lacking)| space.shortfall(lacking));
@@ -143,13 +146,13 @@ impl ChangeExecutor {
     }
 
     /// Estimates the size of the partitions that this node gains and has not copied whole.
-    fn lacking_bytes(&self, facts: &ClusterFacts) -> Result<u64, Error> {
+    fn lacking_bytes(&self, ring_state: &RingState) -> Result<u64, Error> {
         let base = &self.base;
         let ring = &base.cluster.view().current;
-        let gained = gains::partitions(base, facts)?.len();
+        let gained = gains::partitions(base, ring_state)?.len();
 
         let shown = self.streaming.shown.borrow().clone();
-        let transfer = shown.filter(|shown| Some(shown.change) == facts.open_id());
+        let transfer = shown.filter(|shown| Some(shown.change) == ring_state.open_id());
         let progress = transfer
             .map(|transfer| transfer.progress)
             .unwrap_or_default();

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{ClusterFacts, Gossip, RingMembers, Stage, StageMark};
+use dynamokv_gossip::{Gossip, RingMembers, RingState, Stage, StageMark};
 use dynamokv_ring::PartitionId;
 use dynamokv_storage::planted;
 
@@ -21,9 +21,9 @@ const FETCHES_MAX: usize = 3;
 
 impl ChangeExecutor {
     /// Marks the partitions that this node owns in `now` by changes that have finished without it.
-    pub(super) async fn mark_missed_gains(&self, now: &ClusterFacts) -> Result<(), Error> {
-        let is_older = |saved: &&ClusterFacts| saved.current.number < now.current.number;
-        let Some(saved) = self.saved.facts.as_ref().filter(is_older) else {
+    pub(super) async fn mark_missed_gains(&self, now: &RingState) -> Result<(), Error> {
+        let is_older = |saved: &&RingState| saved.current.number < now.current.number;
+        let Some(saved) = self.saved.ring_state.as_ref().filter(is_older) else {
             return Ok(());
         };
 
@@ -69,11 +69,7 @@ impl ChangeExecutor {
 
     /// Returns the last ring whose data this node has, with the next change if it has announced
     /// that. If that change was aborted, the votes that this node has gained by it lapse.
-    fn last_complete(
-        &self,
-        saved: &ClusterFacts,
-        now: &ClusterFacts,
-    ) -> Result<ClusterFacts, Error> {
+    fn last_complete(&self, saved: &RingState, now: &RingState) -> Result<RingState, Error> {
         let mut complete = saved.clone();
         let number = saved.current.number + 1;
         let next = choice::ring(&self.metadata.catalog, now, number);
@@ -108,9 +104,10 @@ impl ChangeExecutor {
     /// Skips to the stage of the open change that the others take for granted, if this node is behind
     /// it: see [`ChangeProgress::lost_stage`](dynamokv_gossip::ChangeProgress::lost_stage).
     pub(super) async fn resume(&mut self) -> Result<bool, Error> {
-        let lost = self
-            .with_gossip(|gossip| Some((self.facts(gossip)?.clone(), self.lost_stage(gossip)?)));
-        let Some((facts, lost)) = lost else {
+        let lost = self.with_gossip(|gossip| {
+            Some((self.ring_state(gossip)?.clone(), self.lost_stage(gossip)?))
+        });
+        let Some((ring_state, lost)) = lost else {
             return Ok(false);
         };
         tracing::warn!(
@@ -119,14 +116,14 @@ impl ChangeExecutor {
         );
 
         // Make up for the work of the stages that are skipped.
-        let stage = self.progress.stage(&facts);
+        let stage = self.progress.stage(&ring_state);
         if stage.is_none() {
             registers::local::release_unowned(&self.registers)?;
         }
         if stage < Some(Stage::Streamed) && lost.stage >= Stage::Streamed {
-            let gained = gains::partitions(&self.base, &facts)?;
-            let open = facts.open.as_ref();
-            if open.is_some_and(|open| has_old_disk(&facts.current, &open.target)) {
+            let gained = gains::partitions(&self.base, &ring_state)?;
+            let open = ring_state.open.as_ref();
+            if open.is_some_and(|open| has_old_disk(&ring_state.current, &open.target)) {
                 self.give_up_votes(&gained)?;
             }
             self.begin_refill(&gained)?;
@@ -154,7 +151,7 @@ impl ChangeExecutor {
         let phase = self.base.cluster.act_on(Some(step));
         let drain = self.base.coordinator.drain();
         let is_left_behind = |gossip: &mut Gossip| {
-            gossip.facts().and_then(ClusterFacts::open_id) != Some(step.change)
+            gossip.ring_state().and_then(RingState::open_id) != Some(step.change)
                 || self
                     .lost_stage(gossip)
                     .is_some_and(|lost| lost.stage > step.stage)
@@ -169,7 +166,7 @@ impl ChangeExecutor {
 
     pub(super) fn lost_stage(&self, gossip: &Gossip) -> Option<StageMark> {
         self.progress
-            .lost_stage(gossip.facts()?, &gossip.change_view())
+            .lost_stage(gossip.ring_state()?, &gossip.change_view())
     }
 
     /// Ends the refill of partitions that this node is about to stream in whole. It is left from a

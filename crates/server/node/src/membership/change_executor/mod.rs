@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{
-    Change, ChangeProgress, ClusterFacts, Gossip, KEY_REPLACES, Stage, StageMark, Status,
+    Change, ChangeProgress, Gossip, KEY_REPLACES, RingState, Stage, StageMark, Status,
 };
 use dynamokv_handoff::repair::node::positions;
 use dynamokv_ring::PartitionId;
@@ -133,8 +133,8 @@ impl ChangeExecutor {
     /// Nor does the consent to the replacement of a former self.
     fn pause(&self) -> Duration {
         let awaits_consent = !self.saved.member && self.base.config.replaces_former_self();
-        match &self.saved.facts {
-            Some(facts) if facts.open.is_none() && !awaits_consent => LOOK_EVERY,
+        match &self.saved.ring_state {
+            Some(ring_state) if ring_state.open.is_none() && !awaits_consent => LOOK_EVERY,
             _ => LOOK_EVERY.min(self.with_gossip(|gossip| gossip.config().interval)),
         }
     }
@@ -143,17 +143,17 @@ impl ChangeExecutor {
     /// none.
     fn bootstrap_cluster(&mut self) -> Result<(), Error> {
         let bootstrap = &self.bootstrap;
-        let due = self.with_gossip(|gossip| match gossip.facts() {
+        let due = self.with_gossip(|gossip| match gossip.ring_state() {
             Some(_) => None,
             None => bootstrap.due(gossip).cloned(),
         });
-        if let Some(facts) = due {
+        if let Some(ring_state) = due {
             let old = std::mem::take(&mut self.saved);
-            self.saved = bootstrap_cluster(&self.base.store, old, &facts, bootstrap)?;
+            self.saved = bootstrap_cluster(&self.base.store, old, &ring_state, bootstrap)?;
             // Create the first settings before the facts are published. Otherwise a worker could
             // see the new cluster without settings.
             self.metadata.found(&self.base)?;
-            self.base.cluster.bootstrap_cluster(facts)?;
+            self.base.cluster.bootstrap_cluster(ring_state)?;
         }
         Ok(())
     }
@@ -199,7 +199,8 @@ impl ChangeExecutor {
         }
 
         // Gossip may have brought other facts during the save.
-        let is_outdated = self.with_gossip(|gossip| gossip.facts() != self.saved.facts.as_ref());
+        let is_outdated =
+            self.with_gossip(|gossip| gossip.ring_state() != self.saved.ring_state.as_ref());
         self.seal()?;
         if is_outdated || self.resume().await? {
             return Ok(true);
@@ -241,15 +242,15 @@ impl ChangeExecutor {
 
     /// Returns the facts of gossip if they are saved. This node must not act on others: it may have
     /// missed the changes that led to them.
-    fn facts<'a>(&self, gossip: &'a Gossip) -> Option<&'a ClusterFacts> {
+    fn ring_state<'a>(&self, gossip: &'a Gossip) -> Option<&'a RingState> {
         gossip
-            .facts()
-            .filter(|facts| self.saved.facts.as_ref() == Some(facts))
+            .ring_state()
+            .filter(|ring_state| self.saved.ring_state.as_ref() == Some(ring_state))
     }
 
     fn is_being_removed(&self) -> bool {
-        let facts = self.saved.facts.as_ref();
-        let open = facts.and_then(|facts| facts.open.as_ref());
+        let ring_state = self.saved.ring_state.as_ref();
+        let open = ring_state.and_then(|ring_state| ring_state.open.as_ref());
         open.is_some_and(|open| open.removing.contains(&self.base.me))
     }
 
@@ -262,27 +263,30 @@ impl ChangeExecutor {
     async fn save_changes(&mut self) -> Result<(), Error> {
         let me = self.base.me;
         let now = self.with_gossip(|gossip| SavedMembership {
-            facts: gossip.facts().cloned(),
+            ring_state: gossip.ring_state().cloned(),
             mark: self.progress.mark(),
             removals: SavedRemovals::of(gossip),
             nodes: gossip.memory(),
             // `leave` saves the request itself. A copy of it could wait here for room on the disk,
             // and then undo a cancel. So this saves only a leave that is final.
             leaving: gossip
-                .facts()
-                .is_some_and(|facts| self.progress.is_let_go(facts)),
+                .ring_state()
+                .is_some_and(|ring_state| self.progress.is_let_go(ring_state)),
             member: self.saved.member
                 || gossip
-                    .facts()
-                    .is_some_and(|facts| facts.current.contains(me)),
+                    .ring_state()
+                    .is_some_and(|ring_state| ring_state.current.contains(me)),
             shrunk: self.saved.shrunk,
         });
 
-        if let Some(facts) = &now.facts {
-            self.mark_missed_gains(facts).await?;
+        if let Some(ring_state) = &now.ring_state {
+            self.mark_missed_gains(ring_state).await?;
         }
-        if !now.member && now.facts != self.saved.facts {
-            let is_in_change = now.facts.as_ref().is_some_and(|facts| facts.in_a_ring(me));
+        if !now.member && now.ring_state != self.saved.ring_state {
+            let is_in_change = now
+                .ring_state
+                .as_ref()
+                .is_some_and(|ring_state| ring_state.in_a_ring(me));
             joiner_copies::note_start(&self.base, is_in_change)?;
         }
         self.save(now).await
@@ -290,7 +294,7 @@ impl ChangeExecutor {
 
     /// Returns whether the ring of `now` is smaller than the saved one, and than R or W.
     fn shrinks_below_quorums(&self, now: &SavedMembership) -> bool {
-        let (Some(before), Some(now)) = (&self.saved.facts, &now.facts) else {
+        let (Some(before), Some(now)) = (&self.saved.ring_state, &now.ring_state) else {
             return false;
         };
 
@@ -313,8 +317,8 @@ impl ChangeExecutor {
         if now.shrunk {
             self.with_gossip(reach::announce_shrunk)?;
         }
-        if let Some(facts) = &now.facts {
-            self.base.cluster.allow_ring(facts.current.number);
+        if let Some(ring_state) = &now.ring_state {
+            self.base.cluster.allow_ring(ring_state.current.number);
         }
         self.saved = now;
         Ok(())
@@ -338,13 +342,16 @@ impl ChangeExecutor {
     fn follow_status(&self) -> Result<(), Error> {
         let cleaned_up = *self.base.cluster.last_cleanup().borrow();
         self.with_gossip(|gossip| {
-            let Some(facts) = gossip.facts() else {
+            let Some(ring_state) = gossip.ring_state() else {
                 return Ok(());
             };
-            let has_handed_over = cleaned_up == Some(facts.current.number);
+            let has_handed_over = cleaned_up == Some(ring_state.current.number);
             let status = gossip.local().profile.status;
 
-            match self.progress.status_due(facts, status, has_handed_over) {
+            match self
+                .progress
+                .status_due(ring_state, status, has_handed_over)
+            {
                 Some(Status::Removing) => return Err(Error::Removed),
                 Some(Status::Left) => {
                     gossip.set_status(Status::Left)?;
@@ -362,7 +369,7 @@ impl ChangeExecutor {
     }
 
     fn saved_change(&self) -> Option<&Change> {
-        self.saved.facts.as_ref()?.open.as_ref()
+        self.saved.ring_state.as_ref()?.open.as_ref()
     }
 
     /// Gossips a stage, once it is saved.
@@ -374,12 +381,12 @@ impl ChangeExecutor {
     /// Enters the next stage if the other nodes are far enough. Returns whether it tried to.
     async fn step(&mut self) -> Result<bool, Error> {
         let allowed = self.with_gossip(|gossip| {
-            let facts = self.facts(gossip)?;
+            let ring_state = self.ring_state(gossip)?;
             let view = gossip.next_stage_view();
-            let step = self.progress.next_step(facts, &view)?;
-            Some((facts.clone(), step, view.excused))
+            let step = self.progress.next_step(ring_state, &view)?;
+            Some((ring_state.clone(), step, view.excused))
         });
-        let Some((facts, step, excused)) = allowed else {
+        let Some((ring_state, step, excused)) = allowed else {
             return Ok(false);
         };
         if step.stage == Stage::ReadNew
@@ -393,12 +400,12 @@ impl ChangeExecutor {
         let has_ended = || {
             verdict::follow(&self.base, &self.metadata.catalog);
             self.with_gossip(|gossip| {
-                gossip.facts().and_then(ClusterFacts::open_id) != Some(step.change)
+                gossip.ring_state().and_then(RingState::open_id) != Some(step.change)
             })
         };
         let is_prepared = tokio::select! {
             biased;
-            prepared = self.prepare_stage(&facts, step) => prepared?,
+            prepared = self.prepare_stage(&ring_state, step) => prepared?,
             () = self.until(has_ended), if step.stage < Stage::Streamed => false,
         };
 
@@ -410,7 +417,7 @@ impl ChangeExecutor {
                 let mut view = gossip.change_view();
                 view.excused.extend(excused);
                 gossip
-                    .facts()
+                    .ring_state()
                     .is_some_and(|now| self.progress.entered(step, now, &view).is_ok())
             });
         if !entered {
@@ -420,7 +427,7 @@ impl ChangeExecutor {
 
         // Make the stage durable, then gossip it.
         if step.stage == Stage::Finished {
-            self.finish(facts, step).await?;
+            self.finish(ring_state, step).await?;
         } else {
             self.save_changes().await?;
             self.gossip_stage(step)?;
@@ -435,10 +442,10 @@ impl ChangeExecutor {
 
     /// Does what a stage requires before it is entered. Returns `false` if that has failed or was
     /// interrupted, so that the step must be planned again.
-    async fn prepare_stage(&self, facts: &ClusterFacts, step: StageMark) -> Result<bool, Error> {
+    async fn prepare_stage(&self, ring_state: &RingState, step: StageMark) -> Result<bool, Error> {
         match step.stage {
             Stage::Double | Stage::ReadNew | Stage::SingleNew => Ok(self.route_by(step).await),
-            Stage::Streamed => self.stream(facts, step.change).await,
+            Stage::Streamed => self.stream(ring_state, step.change).await,
             Stage::Announced => {
                 // The view may still have the ring from before the last change.
                 self.base.cluster.refresh();
@@ -446,7 +453,7 @@ impl ChangeExecutor {
                 // Release the registers of partitions that this node has given away. If the change
                 // returns such a partition, their outdated state must not count as a vote.
                 let released = registers::local::release_unowned(&self.registers);
-                let followed = self.fetch_catalog_for(facts).await;
+                let followed = self.fetch_catalog_for(ring_state).await;
                 if let Err(error) = released.map_err(Error::from).and(followed) {
                     self.worker
                         .failed(format_args!("membership change not prepared: {error}"));
@@ -457,7 +464,7 @@ impl ChangeExecutor {
                 // An earlier release may have opened a change without a vote.
                 self.review();
                 if !self.with_gossip(|gossip| gossip.is_chosen()) {
-                    self.vote(facts, None).await;
+                    self.vote(ring_state, None).await;
                     return Ok(false);
                 }
 
@@ -473,7 +480,7 @@ impl ChangeExecutor {
     ///
     /// A node that joins must know the linearizable keyspaces, but a member only that the change is
     /// chosen. It must not wait for a silent node: the others may be refusing its requests already.
-    async fn fetch_catalog_for(&self, facts: &ClusterFacts) -> Result<(), Error> {
+    async fn fetch_catalog_for(&self, ring_state: &RingState) -> Result<(), Error> {
         let is_chosen = || {
             choice::follow(&self.base, &self.metadata.catalog);
             self.with_gossip(|gossip| gossip.is_chosen())
@@ -481,18 +488,18 @@ impl ChangeExecutor {
 
         tokio::select! {
             biased;
-            () = self.until(is_chosen), if facts.current.contains(self.base.me) => Ok(()),
+            () = self.until(is_chosen), if ring_state.current.contains(self.base.me) => Ok(()),
             fetched = settings::catch_up(&self.base, &self.metadata) => fetched.map(drop),
         }
     }
 
     /// Makes the next ring the current one: on disk, then in gossip, then for requests.
-    async fn finish(&mut self, mut facts: ClusterFacts, step: StageMark) -> Result<(), Error> {
-        let gained = gains::partitions(&self.base, &facts)?;
-        facts.finish(step.change)?;
+    async fn finish(&mut self, mut ring_state: RingState, step: StageMark) -> Result<(), Error> {
+        let gained = gains::partitions(&self.base, &ring_state)?;
+        ring_state.finish(step.change)?;
         let mark = self.progress.mark();
         self.save(SavedMembership {
-            facts: Some(facts),
+            ring_state: Some(ring_state),
             mark,
             ..self.saved.clone()
         })

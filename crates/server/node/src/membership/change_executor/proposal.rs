@@ -2,7 +2,7 @@
 //!
 //! The catalog makes the [`choice`] between rivals.
 
-use dynamokv_gossip::{Change, ClusterFacts, Gossip};
+use dynamokv_gossip::{Change, Gossip, RingState};
 
 use super::ChangeExecutor;
 use crate::Error;
@@ -30,16 +30,19 @@ impl ChangeExecutor {
         }
 
         let proposal =
-            self.with_gossip(|gossip| Some((self.facts(gossip)?.clone(), gossip.proposal()?)));
-        let Some((mut facts, change)) = proposal else {
+            self.with_gossip(|gossip| Some((self.ring_state(gossip)?.clone(), gossip.proposal()?)));
+        let Some((mut ring_state, change)) = proposal else {
             return Ok(false);
         };
-        facts.open(change.clone())?;
+        ring_state.open(change.clone())?;
 
-        if self.vote(&facts, Some(self.terms(&change, &ledger))).await {
+        if self
+            .vote(&ring_state, Some(self.terms(&change, &ledger)))
+            .await
+        {
             let members = change.target.members.len();
             tracing::info!(change = %change.id(), members, "membership change proposed");
-            self.with_gossip(|gossip| audit::record(gossip, &facts.current, &change.target));
+            self.with_gossip(|gossip| audit::record(gossip, &ring_state.current, &change.target));
             self.base.cluster.refresh();
             self.base.cluster.gossip().gossip_now();
         }
@@ -83,13 +86,13 @@ impl ChangeExecutor {
 
     /// Puts the open change of `proposed` to the vote, and opens the one that is chosen. Returns
     /// whether this vote has chosen it.
-    pub(super) async fn vote(&self, proposed: &ClusterFacts, terms: Option<Terms>) -> bool {
+    pub(super) async fn vote(&self, proposed: &RingState, terms: Option<Terms>) -> bool {
         let catalog = &self.metadata.catalog;
         // No majority answers a node whose ring is outdated, and its requests wait for the new one.
         let is_outdated = || {
             self.with_gossip(|gossip| {
-                let facts = gossip.facts();
-                facts.is_none_or(|facts| facts.current != proposed.current)
+                let ring_state = gossip.ring_state();
+                ring_state.is_none_or(|ring_state| ring_state.current != proposed.current)
                     || self.lost_stage(gossip).is_some()
             })
         };

@@ -1,7 +1,7 @@
 //! The work of the stage `Streamed`: this node copies the partitions that it gains, and then catches
 //! up with the catalog and the registers.
 
-use dynamokv_gossip::{ChangeId, ClusterFacts};
+use dynamokv_gossip::{ChangeId, RingState};
 
 use super::ChangeExecutor;
 use crate::Error;
@@ -13,7 +13,7 @@ impl ChangeExecutor {
     /// Returns `false` if the work was interrupted, and must be planned again.
     pub(super) async fn stream(
         &self,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         change: ChangeId,
     ) -> Result<bool, Error> {
         // Replacements are requested here too: if this node is the proposer, the transfer could
@@ -23,7 +23,7 @@ impl ChangeExecutor {
         let is_superseded = || {
             self.review();
             let has_moved_on = self.with_gossip(|gossip| {
-                gossip.facts().and_then(ClusterFacts::open_id) != Some(change)
+                gossip.ring_state().and_then(RingState::open_id) != Some(change)
                     || self.lost_stage(gossip).is_some()
             });
             has_moved_on
@@ -34,8 +34,8 @@ impl ChangeExecutor {
 
         let streamed = async {
             match is_full {
-                true => Box::pin(self.stream_to_full_disk(facts, change)).await,
-                false => self.copy_all(facts, change).await,
+                true => Box::pin(self.stream_to_full_disk(ring_state, change)).await,
+                false => self.copy_all(ring_state, change).await,
             }
         };
 
@@ -48,21 +48,21 @@ impl ChangeExecutor {
 
     pub(super) async fn copy_all(
         &self,
-        facts: &ClusterFacts,
+        ring_state: &RingState,
         change: ChangeId,
     ) -> Result<(), Error> {
-        self.copy_partitions(facts, change).await?;
+        self.copy_partitions(ring_state, change).await?;
         self.catch_up_with_catalog().await;
         registers::catch_up::with_next_ring(&self.registers).await;
         Ok(())
     }
 
     /// Chooses the sources anew whenever a node goes or returns. What was copied is kept.
-    async fn copy_partitions(&self, facts: &ClusterFacts, change: ChangeId) -> Result<(), Error> {
+    async fn copy_partitions(&self, ring_state: &RingState, change: ChangeId) -> Result<(), Error> {
         let base = &self.base;
         loop {
             let unreadable = Unreadable::now(base);
-            let gains = gains::with_sources(base, facts, &unreadable)?;
+            let gains = gains::with_sources(base, ring_state, &unreadable)?;
             tokio::select! {
                 biased;
                 copied = self.streaming.run(change, gains) => return copied,

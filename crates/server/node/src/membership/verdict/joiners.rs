@@ -104,7 +104,11 @@ impl Joiners {
     /// Returns the live nodes that may not be planned into a change yet.
     pub(super) fn held(&self, base: &Base, ledger: &Ledger) -> BTreeMap<NodeId, WaitReason> {
         let waiting = base.cluster.gossip().with(|gossip| {
-            let is_outside = |id| gossip.facts().is_some_and(|facts| !facts.in_a_ring(id));
+            let is_outside = |id| {
+                gossip
+                    .ring_state()
+                    .is_some_and(|ring_state| !ring_state.in_a_ring(id))
+            };
             let mut joiners = known(gossip);
             joiners.retain(|id| gossip.is_live(*id) && is_outside(*id));
             joiners
@@ -138,7 +142,7 @@ impl Joiners {
     fn note(&self, base: &Base, id: NodeId, answers: bool) {
         let gossip = base.cluster.gossip();
         let generation = gossip.with(|gossip| gossip.member(id).map(|state| state.generation));
-        let change = gossip.with(|gossip| gossip.facts()?.open_id());
+        let change = gossip.with(|gossip| gossip.ring_state()?.open_id());
         let is_cut_off = gossip.with(|gossip| is_in_minority(gossip));
 
         let now = Instant::now();
@@ -188,9 +192,9 @@ pub(crate) fn answer(base: &Base) -> Result<String, ReplicaError> {
 
 /// Returns the nodes that join or want to; none unless this node is a member.
 fn known(gossip: &Gossip) -> BTreeSet<NodeId> {
-    let Some(facts) = gossip
-        .facts()
-        .filter(|facts| facts.current.contains(gossip.local().id))
+    let Some(ring_state) = gossip
+        .ring_state()
+        .filter(|ring_state| ring_state.current.contains(gossip.local().id))
     else {
         return BTreeSet::new();
     };
@@ -201,16 +205,16 @@ fn known(gossip: &Gossip) -> BTreeSet<NodeId> {
     let waiting = waiting
         .map(|state| state.id)
         .filter(|id| gossip.is_live(*id));
-    let planned = facts.open.iter().flat_map(|open| open.target.ids());
+    let planned = ring_state.open.iter().flat_map(|open| open.target.ids());
     waiting
         .chain(planned)
-        .filter(|id| !facts.current.contains(*id))
+        .filter(|id| !ring_state.current.contains(*id))
         .collect()
 }
 
 fn is_in_minority(gossip: &Gossip) -> bool {
-    gossip.facts().is_some_and(|facts| {
-        let down = facts.current.ids().filter(|id| !gossip.is_live(*id));
-        !facts.current.keeps_majority_without(&down.collect())
+    gossip.ring_state().is_some_and(|ring_state| {
+        let down = ring_state.current.ids().filter(|id| !gossip.is_live(*id));
+        !ring_state.current.keeps_majority_without(&down.collect())
     })
 }

@@ -148,10 +148,10 @@ fn is_undecided(open: &Open, ledger: &Ledger) -> bool {
 /// Returns whether only the commit keeps this node from reading from the next ring.
 fn is_streamed(gossip: &Gossip) -> bool {
     let progress = ChangeProgress::new(gossip.local().id, gossip.local().stage_mark());
-    gossip.facts().is_some_and(|facts| {
-        progress.stage(facts) == Some(Stage::Streamed)
+    gossip.ring_state().is_some_and(|ring_state| {
+        progress.stage(ring_state) == Some(Stage::Streamed)
             && progress
-                .next_step(facts, &gossip.next_stage_view())
+                .next_step(ring_state, &gossip.next_stage_view())
                 .is_some()
     })
 }

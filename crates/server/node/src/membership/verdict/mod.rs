@@ -48,13 +48,14 @@ pub(super) enum Forward {
 impl Open {
     pub(super) fn now(base: &Base, catalog: &Catalog) -> Option<Self> {
         let gossip = base.cluster.gossip();
-        let facts = gossip.with(|gossip| gossip.open_change().and(gossip.facts()).cloned())?;
-        let terms = choice::terms(catalog, &facts);
-        let change = facts.open?;
+        let ring_state =
+            gossip.with(|gossip| gossip.open_change().and(gossip.ring_state()).cloned())?;
+        let terms = choice::terms(catalog, &ring_state);
+        let change = ring_state.open?;
 
         Some(Self {
-            fingerprint: change.fingerprint() ^ facts.cluster_id,
-            current: facts.current,
+            fingerprint: change.fingerprint() ^ ring_state.cluster_id,
+            current: ring_state.current,
             change,
             terms,
         })

@@ -36,10 +36,10 @@ pub(super) fn remove_dead_joiners(gossip: &mut Gossip, ledger: &Ledger) {
     let dead_joiner = |withdrawal: Withdrawal| {
         // An older ring may lack a node that was a member when its request was withdrawn.
         let id = NodeId(withdrawal.node);
-        let facts = gossip
-            .facts()
-            .filter(|facts| facts.current.number >= withdrawal.ring)?;
-        let is_joiner = gossip.member(id)?.profile.status.wants_in() && !facts.in_a_ring(id);
+        let ring_state = gossip
+            .ring_state()
+            .filter(|ring_state| ring_state.current.number >= withdrawal.ring)?;
+        let is_joiner = gossip.member(id)?.profile.status.wants_in() && !ring_state.in_a_ring(id);
         (is_joiner && !gossip.is_live(id) && gossip.leads()).then_some(id)
     };
 
@@ -73,7 +73,7 @@ pub(crate) async fn apply<'a>(
     let failed = |error: Error| AdminError::Failed(error.to_string());
     if saved_state::load_withdrawn(&base.store).map_err(failed)? != Some(serial) {
         super::follow(base, &metadata.catalog);
-        let number = gossip.with(|gossip| Some(gossip.facts()?.current.number));
+        let number = gossip.with(|gossip| Some(gossip.ring_state()?.current.number));
         let is_moving = Open::now(base, &metadata.catalog).is_some_and(|open| open.grants(base.me));
         if number < Some(ring) || is_moving {
             return Err(AdminError::Precondition(
@@ -96,8 +96,8 @@ async fn revert(base: &Base, serial: u64) -> Result<(), Error> {
     // Gossip comes first: the executor of changes would save an old status again.
     let place = base.cluster.gossip().with(|gossip| {
         let member = gossip
-            .facts()
-            .and_then(|facts| facts.current.member(base.me));
+            .ring_state()
+            .and_then(|ring_state| ring_state.current.member(base.me));
         let place = member.map(|member| WeightAndZone {
             weight: member.weight,
             zone: member.zone.clone(),

@@ -65,8 +65,8 @@ pub fn restore_on(engine: Arc<dyn Engine>, request: &Restore) -> Result<(), Erro
     let Some(node) = ObjectStore::owner(engine.as_ref())? else {
         return Err(refused(&request.snapshot, NO_NODE));
     };
-    let has_only_copies =
-        saved_state::facts_in(engine.as_ref())?.is_some_and(|facts| facts.current.replicas < 2);
+    let has_only_copies = saved_state::ring_state_in(engine.as_ref())?
+        .is_some_and(|ring_state| ring_state.current.replicas < 2);
     if has_only_copies && Loss::are_keys_unknown(engine.lost_synced_writes(), &engine.losses()) {
         return Err(refused(
             &request.snapshot,
@@ -132,29 +132,29 @@ fn move_to_new_cluster(
     cluster: NonZeroU64,
     snapshot: &Path,
 ) -> Result<(), Error> {
-    let Some(mut facts) = saved_state::load(store)?.facts else {
+    let Some(mut ring_state) = saved_state::load(store)?.ring_state else {
         return Err(refused(
             snapshot,
             "its node was not a member of a cluster yet",
         ));
     };
-    if facts.open.is_some() {
+    if ring_state.open.is_some() {
         return Err(refused(
             snapshot,
             "a membership change was open when it was made, and the snapshots of the members \
              may disagree on it: take one from before or after it",
         ));
     }
-    if facts.cluster_id == cluster.get() {
+    if ring_state.cluster_id == cluster.get() {
         return Err(refused(
             snapshot,
             "it belongs to the cluster whose id was given: give a new id",
         ));
     }
 
-    predecessor::save(store, facts.cluster_id)?;
-    facts.cluster_id = cluster.get();
-    saved_state::save_restored_cluster(store, &facts)
+    predecessor::save(store, ring_state.cluster_id)?;
+    ring_state.cluster_id = cluster.get();
+    saved_state::save_restored_cluster(store, &ring_state)
 }
 
 fn refused(path: &Path, reason: impl ToString) -> Error {

@@ -60,8 +60,8 @@ impl Services {
                 address: self.address.clone(),
                 cluster_name: self.core.config.cluster.clone(),
                 cluster_id: gossip
-                    .facts()
-                    .map(|facts| format!("{:016x}", facts.cluster_id))
+                    .ring_state()
+                    .map(|ring_state| format!("{:016x}", ring_state.cluster_id))
                     .unwrap_or_default(),
                 status: pb::NodeStatus::from(status).into(),
                 generation: local.generation,
@@ -174,8 +174,8 @@ impl Services {
         let needed = core.members_needed();
         gossip.with(|gossip| {
             if gossip
-                .facts()
-                .is_none_or(|facts| facts.current.members.len() < 2)
+                .ring_state()
+                .is_none_or(|ring_state| ring_state.current.members.len() < 2)
             {
                 return Err(refused(
                     "this node is the only member: no other node could take its data",

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dynamokv_coordinator::View;
 use dynamokv_gossip::{
-    Change, ChangeProgress, ClusterFacts, Gossip, KEY_STOPPING, NodeState, PendingRequest, Stage,
+    Change, ChangeProgress, Gossip, KEY_STOPPING, NodeState, PendingRequest, RingState, Stage,
     Status,
 };
 use dynamokv_handoff::{Progress, Stream, TransferConfig};
@@ -29,28 +29,28 @@ pub(super) fn open_change(
     streaming: Option<&StreamInStatus>,
 ) -> Option<pb::OpenChange> {
     let next = view.next.as_ref()?;
-    let facts = gossip.facts()?;
-    let open = facts.open.as_ref()?;
+    let ring_state = gossip.ring_state()?;
+    let open = ring_state.open.as_ref()?;
 
     let progress = streaming
         .filter(|streaming| streaming.change == open.id())
         .map(|streaming| streaming.progress)
         .unwrap_or_default();
     let walk = ChangeProgress::new(view.me, gossip.local().stage_mark());
-    let stage = walk.stage(facts);
+    let stage = walk.stage(ring_state);
 
     Some(pb::OpenChange {
         number: open.target.number,
         proposer: open.proposer.to_string(),
         stage: stage.map_or_else(|| "none".to_owned(), |stage| stage.to_string()),
         fingerprint: format!("{:016x}", next.fingerprint()),
-        joining: names(coming(facts, open)),
-        leaving: names(leaving(facts, open)),
+        joining: names(coming(ring_state, open)),
+        leaving: names(leaving(ring_state, open)),
         removing: names(open.removing.iter().copied()),
         blocked_by: names(changes::awaited(gossip, view)),
         partitions_gained: count(progress.partitions),
         partitions_streamed: count(progress.complete),
-        altered: names(altered(facts, open)),
+        altered: names(altered(ring_state, open)),
         duty: Stage::after(stage).map_or("", Stage::duty).to_owned(),
     })
 }
@@ -127,24 +127,24 @@ pub(super) fn transfers(
     }
 }
 
-fn coming(facts: &ClusterFacts, open: &Change) -> Vec<NodeId> {
+fn coming(ring_state: &RingState, open: &Change) -> Vec<NodeId> {
     open.target
         .ids()
-        .filter(|id| !facts.current.contains(*id))
+        .filter(|id| !ring_state.current.contains(*id))
         .collect()
 }
 
-fn altered(facts: &ClusterFacts, open: &Change) -> Vec<NodeId> {
+fn altered(ring_state: &RingState, open: &Change) -> Vec<NodeId> {
     let altered = |id: &NodeId| {
-        let before = facts.current.member(*id);
+        let before = ring_state.current.member(*id);
         before.is_some() && before != open.target.member(*id)
     };
     open.target.ids().filter(altered).collect()
 }
 
-fn leaving(facts: &ClusterFacts, open: &Change) -> Vec<NodeId> {
+fn leaving(ring_state: &RingState, open: &Change) -> Vec<NodeId> {
     let stays = |id: &NodeId| open.target.contains(*id) || open.removing.contains(id);
-    facts.current.ids().filter(|id| !stays(id)).collect()
+    ring_state.current.ids().filter(|id| !stays(id)).collect()
 }
 
 pub(super) fn names(ids: impl IntoIterator<Item = NodeId>) -> Vec<String> {
@@ -184,11 +184,11 @@ pub(super) fn listed(gossip: &Gossip) -> impl Iterator<Item = &NodeState> {
 
 /// Returns the members of both rings that gossip has not met since this node started.
 pub(super) fn unmet(gossip: &Gossip) -> impl Iterator<Item = &Member> {
-    let facts = gossip.facts().into_iter();
-    let rings = facts.flat_map(|facts| {
-        let coming = facts.open.iter().flat_map(|open| &open.target.members);
-        let coming = coming.filter(move |member| !facts.current.contains(member.id));
-        facts.current.members.iter().chain(coming)
+    let ring_state = gossip.ring_state().into_iter();
+    let rings = ring_state.flat_map(|ring_state| {
+        let coming = ring_state.open.iter().flat_map(|open| &open.target.members);
+        let coming = coming.filter(move |member| !ring_state.current.contains(member.id));
+        ring_state.current.members.iter().chain(coming)
     });
     rings.filter(move |member| gossip.member(member.id).is_none())
 }

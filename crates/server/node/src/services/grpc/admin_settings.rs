@@ -160,8 +160,8 @@ fn of_cluster(gossip: &Gossip) -> Vec<pb::ClusterSetting> {
 
     let defined = DEFINITIONS.iter().map(|definition| {
         let name = definition.name;
-        let default = match (definition.kind, gossip.facts()) {
-            (Kind::Replicas, Some(facts)) => facts.current.replicas.to_string(),
+        let default = match (definition.kind, gossip.ring_state()) {
+            (Kind::Replicas, Some(ring_state)) => ring_state.current.replicas.to_string(),
             _ => definition.default.to_owned(),
         };
         let mut setting = set(

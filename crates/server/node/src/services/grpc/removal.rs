@@ -60,10 +60,14 @@ pub(super) async fn remove_zone(
     let ask = |gossip: &mut Gossip| {
         // The abort of a join has taken its nodes out of the rings.
         let mut lost = lost;
-        lost.retain(|id| gossip.facts().is_some_and(|facts| facts.in_a_ring(*id)));
+        lost.retain(|id| {
+            gossip
+                .ring_state()
+                .is_some_and(|ring_state| ring_state.in_a_ring(*id))
+        });
 
-        let kept = gossip.facts().filter(|_| planted::is("replicas-kept"));
-        let replicas = kept.map_or(replicas, |facts| facts.current.replicas);
+        let kept = gossip.ring_state().filter(|_| planted::is("replicas-kept"));
+        let replicas = kept.map_or(replicas, |ring_state| ring_state.current.replicas);
         gossip.request_joint_removal(&lost, replicas, without_majority)
     };
     removal.record(ask).await?;
@@ -92,11 +96,11 @@ fn check_zone(
 }
 
 fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<NodeId>, String> {
-    let facts = gossip
-        .facts()
+    let ring_state = gossip
+        .ring_state()
         .ok_or("this node is waiting to join a cluster")?;
-    let coming = facts.open.iter().flat_map(|open| &open.target.members);
-    let members: Vec<&Member> = facts.current.members.iter().chain(coming).collect();
+    let coming = ring_state.open.iter().flat_map(|open| &open.target.members);
+    let members: Vec<&Member> = ring_state.current.members.iter().chain(coming).collect();
     let listed = |nodes: &BTreeSet<NodeId>| names(nodes.iter().copied()).join(", ");
 
     let of_zone = members.iter().filter(|member| member.zone == *zone);
@@ -110,7 +114,7 @@ fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<
         ));
     }
 
-    let live: BTreeSet<NodeId> = facts
+    let live: BTreeSet<NodeId> = ring_state
         .needed()
         .into_iter()
         .filter(|id| gossip.is_live(*id))
@@ -124,7 +128,7 @@ fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<
     }
 
     // A change of N waits for every node that stays.
-    let others = &(&facts.needed() - &lost) - &gossip.removals();
+    let others = &(&ring_state.needed() - &lost) - &gossip.removals();
     if !others.is_subset(&live) {
         return Err(format!(
             "all nodes of the other zones must be up; start {}",
@@ -132,10 +136,10 @@ fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<
         ));
     }
 
-    let goal = facts
+    let goal = ring_state
         .open
         .as_ref()
-        .map_or(&facts.current, |open| &open.target);
+        .map_or(&ring_state.current, |open| &open.target);
     let coming_replicas = gossip.replicas_of_removal();
     let is_under_way = !lost.iter().any(|id| goal.contains(*id))
         || coming_replicas.is_some() && lost.is_subset(&gossip.removals());

@@ -16,11 +16,11 @@ use crate::membership::advice;
 /// O(nodes + partitions).
 pub(crate) fn awaited(gossip: &Gossip, view: &View) -> BTreeSet<NodeId> {
     let mut awaited = gossip.change_waits_for();
-    let Some((facts, open)) = gossip.facts().zip(gossip.open_change()) else {
+    let Some((ring_state, open)) = gossip.ring_state().zip(gossip.open_change()) else {
         return awaited;
     };
 
-    let needed = &facts.needed() - &gossip.change_view().excused;
+    let needed = &ring_state.needed() - &gossip.change_view().excused;
     let absent = gossip.absent();
     let sources = lacking_sources(gossip, view, &needed);
     let is_passed_over =

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_gossip::{ClusterFacts, Gossip, RingMembers, Status};
+use dynamokv_gossip::{Gossip, RingMembers, RingState, Status};
 use dynamokv_ring::{Forecast, Member, NodeId, PartitionRing, Placement, Zone};
 use dynamokv_rpc::pb;
 
@@ -26,7 +26,7 @@ pub(super) fn preview(
     request: &pb::PreviewChangeRequest,
 ) -> Result<pb::PreviewChangeResponse, AdminError> {
     let Change {
-        facts,
+        ring_state,
         live,
         removals,
         gives_up_join,
@@ -34,8 +34,8 @@ pub(super) fn preview(
         target,
     } = change(core, request)?;
 
-    let current = ring_of(&facts, &before)?;
-    let next = ring_of(&facts, &target)?;
+    let current = ring_of(&ring_state, &before)?;
+    let next = ring_of(&ring_state, &target)?;
     let forecast =
         Forecast::of(&current, &next).map_err(|error| AdminError::Failed(error.to_string()))?;
     let view = core.cluster.view();
@@ -63,7 +63,7 @@ pub(super) fn preview(
     let going = removed_by(request)?;
     if !going.is_empty() && !gives_up_join {
         let removed = &removals | &going;
-        warnings.extend(warn::minority(&facts.current, &removed));
+        warnings.extend(warn::minority(&ring_state.current, &removed));
 
         let ring = view.read_ring();
         let acknowledged = core.smallest_write_quorum(ring).get();
@@ -85,17 +85,17 @@ pub(super) fn ring_after(
     request: &pb::PreviewChangeRequest,
 ) -> Result<PartitionRing, AdminError> {
     let change = change(core, request)?;
-    ring_of(&change.facts, &change.target)
+    ring_of(&change.ring_state, &change.target)
 }
 
-fn ring_of(facts: &ClusterFacts, members: &RingMembers) -> Result<PartitionRing, AdminError> {
-    let ring = facts.ring_of(members);
+fn ring_of(ring_state: &RingState, members: &RingMembers) -> Result<PartitionRing, AdminError> {
+    let ring = ring_state.ring_of(members);
     ring.map_err(|error| AdminError::Failed(error.to_string()))
 }
 
 /// The members before and after a change, and the state of the cluster from which they follow.
 struct Change {
-    facts: ClusterFacts,
+    ring_state: RingState,
     live: BTreeSet<NodeId>,
     /// The nodes whose removal was requested earlier.
     removals: BTreeSet<NodeId>,
@@ -106,30 +106,33 @@ struct Change {
 
 fn change(core: &DataPath, request: &pb::PreviewChangeRequest) -> Result<Change, AdminError> {
     let wait = || AdminError::Precondition("this node is waiting to join a cluster".to_owned());
-    let (facts, live) = core
+    let (ring_state, live) = core
         .cluster
         .gossip()
         .with(|gossip| {
-            let facts = gossip.facts().cloned()?;
-            let live = facts.needed().into_iter().filter(|id| gossip.is_live(*id));
-            Some((facts.clone(), live.collect::<BTreeSet<NodeId>>()))
+            let ring_state = gossip.ring_state().cloned()?;
+            let live = ring_state
+                .needed()
+                .into_iter()
+                .filter(|id| gossip.is_live(*id));
+            Some((ring_state.clone(), live.collect::<BTreeSet<NodeId>>()))
         })
         .ok_or_else(wait)?;
     let removals = core.cluster.gossip().with(|gossip| gossip.removals());
 
-    let gives_up_join = gives_up_join(core, &facts, request)?;
+    let gives_up_join = gives_up_join(core, &ring_state, request)?;
     let (before, target) = if gives_up_join {
-        (facts.current.clone(), facts.current.clone())
+        (ring_state.current.clone(), ring_state.current.clone())
     } else if *request == pb::PreviewChangeRequest::default() {
         let coming = core.cluster.gossip().with(|gossip| gossip.next_members());
-        match (coming, &facts.open) {
+        match (coming, &ring_state.open) {
             (Some(target), Some(open)) => (open.target.clone(), target),
-            (Some(target), None) => (facts.current.clone(), target),
-            (None, Some(open)) => (facts.current.clone(), open.target.clone()),
-            (None, None) => (facts.current.clone(), facts.current.clone()),
+            (Some(target), None) => (ring_state.current.clone(), target),
+            (None, Some(open)) => (ring_state.current.clone(), open.target.clone()),
+            (None, None) => (ring_state.current.clone(), ring_state.current.clone()),
         }
     } else {
-        let before = goal(&facts);
+        let before = goal(&ring_state);
         let ordered = core
             .cluster
             .gossip()
@@ -156,7 +159,7 @@ fn change(core: &DataPath, request: &pb::PreviewChangeRequest) -> Result<Change,
     };
 
     Ok(Change {
-        facts,
+        ring_state,
         live,
         removals,
         gives_up_join,
@@ -169,7 +172,7 @@ fn change(core: &DataPath, request: &pb::PreviewChangeRequest) -> Result<Change,
 /// then keep all data.
 fn gives_up_join(
     core: &DataPath,
-    facts: &ClusterFacts,
+    ring_state: &RingState,
     request: &pb::PreviewChangeRequest,
 ) -> Result<bool, AdminError> {
     let only_removals = pb::PreviewChangeRequest {
@@ -181,16 +184,16 @@ fn gives_up_join(
     }
 
     let can_be_given_up = |id| {
-        !facts.current.contains(id)
+        !ring_state.current.contains(id)
             && cancel::preview(core, &core.metadata, Scope::Node(id)).is_ok()
     };
     Ok(removed_by(request)?.into_iter().all(can_be_given_up))
 }
 
 /// Returns the members after the open change.
-fn goal(facts: &ClusterFacts) -> &RingMembers {
-    let open = facts.open.as_ref();
-    open.map_or(&facts.current, |open| &open.target)
+fn goal(ring_state: &RingState) -> &RingMembers {
+    let open = ring_state.open.as_ref();
+    open.map_or(&ring_state.current, |open| &open.target)
 }
 
 /// Returns the nodes that a request takes out. They need not be members after the open change: a
@@ -202,7 +205,9 @@ fn going(
     let mut going = BTreeSet::new();
     let mut add = |field: &str, text: &str, may_be_outside: fn(Status) -> bool| {
         let id = node_id(field, text)?;
-        let can_go = gossip.facts().is_some_and(|facts| facts.in_a_ring(id))
+        let can_go = gossip
+            .ring_state()
+            .is_some_and(|ring_state| ring_state.in_a_ring(id))
             || gossip.status_of(id).is_some_and(may_be_outside);
         if can_go && going.insert(id) {
             return Ok(());

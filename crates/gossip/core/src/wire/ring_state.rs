@@ -10,16 +10,19 @@ use dynamokv_ring::{Member, NodeId};
 
 use super::read::Reader;
 use super::write::Sink;
-use crate::{Change, ClusterFacts, Error, FactsDigest, FactsPart, FactsState, Result, RingMembers};
+use crate::{
+    Change, Error, Result, RingMembers, RingState, RingStateDigest, RingStatePart,
+    RingStateProgress,
+};
 
-pub(crate) fn write_facts(facts: &ClusterFacts) -> Vec<u8> {
-    let ClusterFacts {
+pub(crate) fn write_ring_state(ring_state: &RingState) -> Vec<u8> {
+    let RingState {
         cluster_id,
         cluster_name,
         partitions,
         current,
         open,
-    } = facts;
+    } = ring_state;
 
     let targets = [Some(current), open.as_ref().map(|open| &open.target)];
     let members = targets
@@ -61,8 +64,8 @@ pub(crate) fn write_facts(facts: &ClusterFacts) -> Vec<u8> {
     sink
 }
 
-/// Reads the output of [`write_facts`]. The caller checks whether the facts are consistent.
-pub(crate) fn read_facts(bytes: &[u8]) -> Result<ClusterFacts> {
+/// Reads the output of [`write_ring_state`]. The caller checks whether the facts are consistent.
+pub(crate) fn read_ring_state(bytes: &[u8]) -> Result<RingState> {
     let mut reader = Reader::new(bytes);
     let cluster_id = reader.fixed64("facts.cluster_id")?;
     let cluster_name = reader.text("facts.cluster_name")?;
@@ -114,7 +117,7 @@ pub(crate) fn read_facts(bytes: &[u8]) -> Result<ClusterFacts> {
         })
     })?;
 
-    Ok(ClusterFacts {
+    Ok(RingState {
         cluster_id,
         cluster_name,
         partitions,
@@ -123,49 +126,49 @@ pub(crate) fn read_facts(bytes: &[u8]) -> Result<ClusterFacts> {
     })
 }
 
-pub(super) fn write_part(sink: &mut impl Sink, part: &FactsPart) {
-    write_facts_digest(sink, &part.digest);
+pub(super) fn write_part(sink: &mut impl Sink, part: &RingStatePart) {
+    write_ring_state_digest(sink, &part.digest);
     sink.varint(part.total.into());
     sink.varint(part.offset.into());
     sink.block(&part.bytes);
 }
 
-pub(super) fn read_part(reader: &mut Reader<'_>) -> Result<FactsPart> {
-    Ok(FactsPart {
-        digest: read_facts_digest(reader)?,
+pub(super) fn read_part(reader: &mut Reader<'_>) -> Result<RingStatePart> {
+    Ok(RingStatePart {
+        digest: read_ring_state_digest(reader)?,
         total: reader.small("part.total")?,
         offset: reader.small("part.offset")?,
         bytes: reader.block("part.bytes")?.to_vec(),
     })
 }
 
-pub(super) fn write_state(sink: &mut impl Sink, state: &FactsState) {
-    sink.option(state.known.as_ref(), write_facts_digest);
+pub(super) fn write_state(sink: &mut impl Sink, state: &RingStateProgress) {
+    sink.option(state.known.as_ref(), write_ring_state_digest);
     sink.option(state.partial.as_ref(), |sink, (digest, bytes)| {
-        write_facts_digest(sink, digest);
+        write_ring_state_digest(sink, digest);
         sink.varint((*bytes).into());
     });
 }
 
-pub(super) fn read_state(reader: &mut Reader<'_>) -> Result<FactsState> {
-    Ok(FactsState {
-        known: reader.option("facts.known", read_facts_digest)?,
+pub(super) fn read_state(reader: &mut Reader<'_>) -> Result<RingStateProgress> {
+    Ok(RingStateProgress {
+        known: reader.option("facts.known", read_ring_state_digest)?,
         partial: reader.option("facts.partial", |r| {
-            let digest = read_facts_digest(r)?;
+            let digest = read_ring_state_digest(r)?;
             Ok((digest, r.small("facts.partial.bytes")?))
         })?,
     })
 }
 
-fn write_facts_digest(sink: &mut impl Sink, digest: &FactsDigest) {
+fn write_ring_state_digest(sink: &mut impl Sink, digest: &RingStateDigest) {
     sink.varint(digest.number);
     sink.option(digest.open.as_ref(), |sink, proposer| {
         sink.fixed64(proposer.0)
     });
 }
 
-fn read_facts_digest(reader: &mut Reader<'_>) -> Result<FactsDigest> {
-    Ok(FactsDigest {
+fn read_ring_state_digest(reader: &mut Reader<'_>) -> Result<RingStateDigest> {
+    Ok(RingStateDigest {
         number: reader.varint("facts.digest.number")?,
         open: reader.option("facts.digest.open", |r| {
             r.fixed64("facts.digest.open").map(NodeId)
@@ -194,7 +197,7 @@ mod tests {
             replicas,
             members: vec![Member::new(NodeId(id)).with_zone(zone)],
         };
-        let facts = ClusterFacts {
+        let ring_state = RingState {
             cluster_id: 9,
             cluster_name: "c".to_owned(),
             partitions: 8,
@@ -206,7 +209,7 @@ mod tests {
             }),
         };
 
-        assert_eq!(write_facts(&facts), golden);
-        assert_eq!(read_facts(&golden), Ok(facts));
+        assert_eq!(write_ring_state(&ring_state), golden);
+        assert_eq!(read_ring_state(&golden), Ok(ring_state));
     }
 }

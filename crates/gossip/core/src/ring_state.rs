@@ -1,11 +1,11 @@
 //! The replicated state of membership: the current ring, and at most one open change.
 //!
-//! Nodes converge by sending each other their whole facts, and keeping the greater ones. Two members
-//! may propose at the same time. A change takes effect only after *all* needed nodes have
+//! Nodes converge by sending each other their whole facts, and keeping the greater ones. Two
+//! members may propose at the same time. A change takes effect only after *all* needed nodes have
 //! acknowledged it, and until then the proposer with the lower id wins.
 //!
 //! Invariant: of the changes that compete for one ring number, at most one gets past the stage
-//! `Announced`. [`ClusterFacts`] has the proof.
+//! `Announced`. [`RingState`] has the proof.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
@@ -50,7 +50,7 @@ use crate::{Error, Result, Stage, StageMark};
 ///
 /// [`adopt`](Self::adopt) implements these rules; the tests enumerate the interleavings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterFacts {
+pub struct RingState {
     /// Random number drawn when the cluster was created; never 0.
     pub cluster_id: u64,
     /// Name of the cluster, as in the configuration of each node.
@@ -63,15 +63,15 @@ pub struct ClusterFacts {
     pub open: Option<Change>,
 }
 
-impl ClusterFacts {
+impl RingState {
     /// Greatest number of members of a ring.
     pub const MEMBERS_MAX: usize = 65_536;
 
     /// Creates the facts of a new cluster with one member, change number 0.
     ///
     /// # Errors
-    /// [`Error::BadFacts`] for an id of 0, an empty or too long name, or a number of partitions or
-    /// replicas that no ring allows.
+    /// [`Error::BadRingState`] for an id of 0, an empty or too long name, or a number of partitions
+    /// or replicas that no ring allows.
     pub fn bootstrap(
         cluster_id: u64,
         cluster_name: impl Into<String>,
@@ -79,7 +79,7 @@ impl ClusterFacts {
         replicas: usize,
         first: Member,
     ) -> Result<Self> {
-        let facts = ClusterFacts {
+        let ring_state = RingState {
             cluster_id,
             cluster_name: cluster_name.into(),
             partitions,
@@ -90,20 +90,20 @@ impl ClusterFacts {
             },
             open: None,
         };
-        facts.validate()?;
-        Ok(facts)
+        ring_state.validate()?;
+        Ok(ring_state)
     }
 
     /// Checks that the facts are consistent. For facts from a disk or a peer. O(members).
     ///
     /// # Errors
-    /// [`Error::BadFacts`] with the inconsistency.
+    /// [`Error::BadRingState`] with the inconsistency.
     pub fn validate(&self) -> Result<()> {
         let sane = |fits: bool, reason: &'static str| {
             if fits {
                 Ok(())
             } else {
-                Err(Error::BadFacts { reason })
+                Err(Error::BadRingState { reason })
             }
         };
 
@@ -139,9 +139,9 @@ impl ClusterFacts {
     /// through [`adopt`](Self::adopt).
     ///
     /// # Errors
-    /// [`Error::FactsDisagree`] if they belong to different clusters; [`Error::BadFacts`] if the
-    /// other facts are inconsistent.
-    pub fn merge(&mut self, other: &ClusterFacts) -> Result<bool> {
+    /// [`Error::RingStatesDisagree`] if they belong to different clusters; [`Error::BadRingState`]
+    /// if the other facts are inconsistent.
+    pub fn merge(&mut self, other: &RingState) -> Result<bool> {
         if self == other {
             return Ok(false);
         }
@@ -169,7 +169,7 @@ impl ClusterFacts {
     pub fn adopt(
         &mut self,
         me: NodeId,
-        other: &ClusterFacts,
+        other: &RingState,
         from: NodeId,
         fenced: &BTreeSet<NodeId>,
         mark: Option<StageMark>,
@@ -222,7 +222,7 @@ impl ClusterFacts {
     /// Returns the same facts without the open change.
     #[must_use]
     pub fn without_open(&self) -> Self {
-        ClusterFacts {
+        RingState {
             open: None,
             ..self.clone()
         }
@@ -231,14 +231,14 @@ impl ClusterFacts {
     /// Opens a change.
     ///
     /// # Errors
-    /// [`Error::BadFacts`] if one is open already, or the change does not fit these facts.
+    /// [`Error::BadRingState`] if one is open already, or the change does not fit these facts.
     pub fn open(&mut self, change: Change) -> Result<()> {
         if self.open.is_some() {
-            return Err(Error::BadFacts {
+            return Err(Error::BadRingState {
                 reason: "another change is open",
             });
         }
-        let opened = ClusterFacts {
+        let opened = RingState {
             open: Some(change),
             ..self.clone()
         };
@@ -306,8 +306,8 @@ impl ClusterFacts {
     }
 
     /// Returns the digest, for comparing.
-    pub fn digest(&self) -> FactsDigest {
-        FactsDigest {
+    pub fn digest(&self) -> RingStateDigest {
+        RingStateDigest {
             number: self.current.number,
             open: self.open.as_ref().map(|open| open.proposer),
         }
@@ -327,8 +327,8 @@ impl ClusterFacts {
     }
 
     /// Checks that both facts belong to one cluster with one history.
-    fn agree(&self, other: &ClusterFacts) -> Result<()> {
-        let disagree = |field| Err(Error::FactsDisagree { field });
+    fn agree(&self, other: &RingState) -> Result<()> {
+        let disagree = |field| Err(Error::RingStatesDisagree { field });
         if self.cluster_id != other.cluster_id {
             return disagree("cluster_id");
         }
@@ -345,11 +345,11 @@ impl ClusterFacts {
     }
 
     /// Compares by the total order in which the greater facts win a merge.
-    fn order(&self, other: &ClusterFacts) -> Ordering {
-        let rank = |facts: &ClusterFacts| {
+    fn order(&self, other: &RingState) -> Ordering {
+        let rank = |ring_state: &RingState| {
             (
-                facts.current.number,
-                facts.open.as_ref().map(|open| Reverse(open.proposer)),
+                ring_state.current.number,
+                ring_state.open.as_ref().map(|open| Reverse(open.proposer)),
             )
         };
         rank(self)
@@ -406,7 +406,7 @@ impl RingMembers {
     fn validate(&self) -> Result<()> {
         let reason = if self.members.is_empty() {
             "a ring without members"
-        } else if self.members.len() > ClusterFacts::MEMBERS_MAX {
+        } else if self.members.len() > RingState::MEMBERS_MAX {
             "more than 65536 members"
         } else if !self.members.is_sorted_by(|a, b| a.id < b.id) {
             "members are not sorted by id, or one is duplicated"
@@ -419,7 +419,7 @@ impl RingMembers {
         } else {
             return Ok(());
         };
-        Err(Error::BadFacts { reason })
+        Err(Error::BadRingState { reason })
     }
 }
 
@@ -496,18 +496,18 @@ impl FromStr for ChangeId {
 
 /// Digest of the facts of one cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FactsDigest {
+pub struct RingStateDigest {
     /// The number of the current ring.
     pub number: u64,
     /// The proposer of the open change, if one is open.
     pub open: Option<NodeId>,
 }
 
-impl FactsDigest {
+impl RingStateDigest {
     /// Returns whether facts with this digest may be news for a peer with `theirs`. Two competing
     /// changes may be news for each other: members keep that of the lower proposer, nodes outside
     /// the ring accept either.
-    pub fn is_news_for(self, theirs: Option<FactsDigest>) -> bool {
+    pub fn is_news_for(self, theirs: Option<RingStateDigest>) -> bool {
         theirs.is_none_or(|theirs| {
             self.number > theirs.number
                 || (self.number == theirs.number && self.open.is_some() && self.open != theirs.open)

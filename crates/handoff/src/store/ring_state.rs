@@ -3,12 +3,12 @@
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
-use dynamokv_gossip::{Change, ClusterFacts, Error, RingMembers};
+use dynamokv_gossip::{Change, Error, RingMembers, RingState};
 use dynamokv_ring::{Member, NodeId};
 use prost::Message;
 
 #[derive(Message)]
-struct StoredFacts {
+struct StoredRingState {
     #[prost(fixed64, tag = "1")]
     cluster_id: u64,
     #[prost(string, tag = "2")]
@@ -52,28 +52,28 @@ struct StoredChange {
 }
 
 /// Encodes the facts for the disk. Later releases can read them.
-pub fn encode_facts(facts: &ClusterFacts) -> Bytes {
+pub fn encode_ring_state(ring_state: &RingState) -> Bytes {
     let change = |open: &Change| StoredChange {
         proposer: open.proposer.0,
         target: stored(&open.target),
         removing: open.removing.iter().map(|node| node.0).collect(),
     };
-    let stored = StoredFacts {
-        cluster_id: facts.cluster_id,
-        cluster_name: facts.cluster_name.clone(),
-        partitions: facts.partitions,
-        current: stored(&facts.current),
-        open: facts.open.as_ref().map(change),
+    let stored = StoredRingState {
+        cluster_id: ring_state.cluster_id,
+        cluster_name: ring_state.cluster_name.clone(),
+        partitions: ring_state.partitions,
+        current: stored(&ring_state.current),
+        open: ring_state.open.as_ref().map(change),
     };
     stored.encode_to_vec().into()
 }
 
-/// Decodes what [`encode_facts`] wrote, and checks that the facts are consistent.
+/// Decodes what [`encode_ring_state`] wrote, and checks that the facts are consistent.
 ///
 /// # Errors
-/// [`Error::BadFacts`] or [`Error::Ring`] if the bytes are anything else.
-pub fn decode_facts(bytes: &[u8]) -> Result<ClusterFacts, Error> {
-    let stored = StoredFacts::decode(bytes).map_err(|_| Error::BadFacts {
+/// [`Error::BadRingState`] or [`Error::Ring`] if the bytes are anything else.
+pub fn decode_ring_state(bytes: &[u8]) -> Result<RingState, Error> {
+    let stored = StoredRingState::decode(bytes).map_err(|_| Error::BadRingState {
         reason: "their stored form is malformed",
     })?;
 
@@ -84,7 +84,7 @@ pub fn decode_facts(bytes: &[u8]) -> Result<ClusterFacts, Error> {
             removing: open.removing.into_iter().map(NodeId).collect(),
         })
     };
-    let facts = ClusterFacts {
+    let ring_state = RingState {
         cluster_id: stored.cluster_id,
         cluster_name: stored.cluster_name,
         partitions: stored.partitions,
@@ -92,8 +92,8 @@ pub fn decode_facts(bytes: &[u8]) -> Result<ClusterFacts, Error> {
         open: stored.open.map(change).transpose()?,
     };
 
-    facts.validate()?;
-    Ok(facts)
+    ring_state.validate()?;
+    Ok(ring_state)
 }
 
 fn stored(ring: &RingMembers) -> StoredRing {
@@ -112,7 +112,7 @@ fn stored(ring: &RingMembers) -> StoredRing {
 fn members(ring: StoredRing) -> Result<RingMembers, Error> {
     let member = |StoredMember { id, weight, zone }| {
         let reason = "a member has the weight 0";
-        let weight = NonZeroU32::new(weight).ok_or(Error::BadFacts { reason })?;
+        let weight = NonZeroU32::new(weight).ok_or(Error::BadRingState { reason })?;
         Ok(Member::new(NodeId(id)).with_weight(weight).with_zone(zone))
     };
     Ok(RingMembers {
@@ -139,11 +139,14 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_stable() {
-        let mut facts = ClusterFacts::bootstrap(2, "c", 8, 3, Member::new(NodeId(3))).unwrap();
-        assert_eq!(encode_facts(&facts), from_hex(FOUNDED));
-        assert_eq!(decode_facts(&from_hex(FOUNDED)), Ok(facts.clone()));
+        let mut ring_state = RingState::bootstrap(2, "c", 8, 3, Member::new(NodeId(3))).unwrap();
+        assert_eq!(encode_ring_state(&ring_state), from_hex(FOUNDED));
+        assert_eq!(
+            decode_ring_state(&from_hex(FOUNDED)),
+            Ok(ring_state.clone())
+        );
 
-        facts.open = Some(Change {
+        ring_state.open = Some(Change {
             proposer: NodeId(3),
             target: RingMembers {
                 number: 1,
@@ -152,24 +155,27 @@ mod tests {
             },
             removing: vec![NodeId(3)],
         });
-        assert_eq!(encode_facts(&facts), from_hex(&[FOUNDED, CHANGE].concat()));
+        assert_eq!(
+            encode_ring_state(&ring_state),
+            from_hex(&[FOUNDED, CHANGE].concat())
+        );
     }
 
     #[test]
     fn other_bytes_are_refused() {
         for bytes in [&b""[..], b"\xff", &from_hex(FOUNDED)[9..]] {
-            assert!(decode_facts(bytes).is_err(), "{bytes:?}");
+            assert!(decode_ring_state(bytes).is_err(), "{bytes:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn damaged_facts_are_refused_or_consistent(at: prop::sample::Index, byte: u8) {
+        fn damaged_ring_state_are_refused_or_consistent(at: prop::sample::Index, byte: u8) {
             let mut bytes = from_hex(&[FOUNDED, CHANGE].concat());
             *at.get_mut(&mut bytes) = byte;
-            if let Ok(facts) = decode_facts(&bytes) {
-                prop_assert!(facts.validate().is_ok());
-                prop_assert_eq!(decode_facts(&encode_facts(&facts)), Ok(facts));
+            if let Ok(ring_state) = decode_ring_state(&bytes) {
+                prop_assert!(ring_state.validate().is_ok());
+                prop_assert_eq!(decode_ring_state(&encode_ring_state(&ring_state)), Ok(ring_state));
             }
         }
     }
