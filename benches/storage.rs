@@ -197,8 +197,8 @@ fn group_sync(c: &mut Criterion) {
         });
         group.bench_function("the disk: fdatasync of the same bytes", |b| {
             let bytes = vec![7; writers * (keys[0].encode().len() + record.len())];
-            let folder = tempfile::tempdir().unwrap();
-            let mut log = File::create(folder.path().join("log")).unwrap();
+            let directory = tempfile::tempdir().unwrap();
+            let mut log = File::create(directory.path().join("log")).unwrap();
             b.iter_custom(|writes| {
                 let rounds = writes.div_ceil(writers as u64);
                 let begun = Instant::now();
@@ -282,26 +282,26 @@ fn group<'a>(c: &'a mut Criterion, what: &str, size: usize) -> BenchmarkGroup<'a
 struct Opened {
     store: Arc<ObjectStore>,
     /// `None` in memory.
-    folder: Option<(TempDir, OpenEngine)>,
+    directory: Option<(TempDir, OpenEngine)>,
 }
 
 type OpenEngine = fn(&TempDir) -> Arc<dyn Engine>;
 
-fn rocksdb(folder: &TempDir) -> Arc<dyn Engine> {
+fn rocksdb(directory: &TempDir) -> Arc<dyn Engine> {
     let options = RocksOptions::default();
-    Arc::new(RocksEngine::open(folder.path(), Family::CLUSTER, &options).unwrap())
+    Arc::new(RocksEngine::open(directory.path(), Family::CLUSTER, &options).unwrap())
 }
 
-fn log(folder: &TempDir) -> Arc<dyn Engine> {
+fn log(directory: &TempDir) -> Arc<dyn Engine> {
     let options = LogOptions::default();
-    Arc::new(LogEngine::open(folder.path(), Family::CLUSTER, &options).unwrap())
+    Arc::new(LogEngine::open(directory.path(), Family::CLUSTER, &options).unwrap())
 }
 
 fn stores() -> [(&'static str, Opened); 3] {
     let memory = Arc::new(MemoryEngine::new(Family::CLUSTER));
     let memory = Opened {
         store: ObjectStore::open(memory, StoreOptions::new(1, 7)).unwrap(),
-        folder: None,
+        directory: None,
     };
     [
         ("memory", memory),
@@ -380,16 +380,16 @@ impl Opened {
     }
 
     fn on(open: OpenEngine, durability: Durability) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         Self {
-            store: open_store(open(&folder), durability),
-            folder: Some((folder, open)),
+            store: open_store(open(&directory), durability),
+            directory: Some((directory, open)),
         }
     }
 
     fn observed() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let engine = rocksdb(&folder);
+        let directory = tempfile::tempdir().unwrap();
+        let engine = rocksdb(&directory);
         let options = StoreOptions {
             durability: Durability::Os,
             ..StoreOptions::new(1, 7)
@@ -397,7 +397,7 @@ impl Opened {
         let trees = Trees(HashTrees::new(true));
         Self {
             store: ObjectStore::open_observed(engine, options, trees).unwrap(),
-            folder: Some((folder, rocksdb)),
+            directory: Some((directory, rocksdb)),
         }
     }
 
@@ -413,15 +413,15 @@ impl Opened {
 
     /// What was in the log is in tables afterwards.
     fn reopened(self) -> Self {
-        let Self { store, folder } = self;
-        let Some((folder, open)) = folder else {
-            return Self { store, folder };
+        let Self { store, directory } = self;
+        let Some((directory, open)) = directory else {
+            return Self { store, directory };
         };
         store.close().unwrap();
         drop(store);
         Self {
-            store: open_store(open(&folder), Durability::Os),
-            folder: Some((folder, open)),
+            store: open_store(open(&directory), Durability::Os),
+            directory: Some((directory, open)),
         }
     }
 
@@ -448,17 +448,17 @@ fn context(store: &ObjectStore, key: &ObjectKey) -> CausalContext {
 /// RocksDB with what matters for a comparison set alike, and all else at its defaults.
 struct Raw {
     db: DB,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Raw {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let db = Self::open(&folder);
-        Self { db, folder }
+        let directory = tempfile::tempdir().unwrap();
+        let db = Self::open(&directory);
+        Self { db, directory }
     }
 
-    fn open(folder: &TempDir) -> DB {
+    fn open(directory: &TempDir) -> DB {
         let mut tables = BlockBasedOptions::default();
         tables.set_block_cache(&Cache::new_lru_cache(RocksOptions::default().memory_bytes));
         tables.set_bloom_filter(10.0, false);
@@ -466,7 +466,7 @@ impl Raw {
         options.create_if_missing(true);
         options.set_block_based_table_factory(&tables);
         options.set_compression_type(DBCompressionType::Lz4);
-        DB::open(&options, folder.path()).unwrap()
+        DB::open(&options, directory.path()).unwrap()
     }
 
     fn filled(self, keys: &[ObjectKey], size: usize) -> Self {
@@ -478,11 +478,11 @@ impl Raw {
     }
 
     fn reopened(self) -> Self {
-        let Self { db, folder } = self;
+        let Self { db, directory } = self;
         drop(db);
         Self {
-            db: Self::open(&folder),
-            folder,
+            db: Self::open(&directory),
+            directory,
         }
     }
 }

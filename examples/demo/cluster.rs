@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::stage::Failure;
 
 /// All nodes that were ever started, including killed ones. Dropping it kills the rest and deletes
-/// their folders.
+/// their directories.
 pub(crate) struct Cluster {
     engine: EngineKind,
     machines: BTreeMap<String, Machine>,
@@ -21,7 +21,7 @@ pub(crate) struct Cluster {
     names: BTreeMap<String, String>,
     cut_off: CutOff,
     /// Last, so that the nodes have stopped when it is deleted.
-    folder: TempDir,
+    directory: TempDir,
 }
 
 struct Machine {
@@ -31,7 +31,7 @@ struct Machine {
 
 impl Cluster {
     pub(crate) fn new(engine: EngineKind) -> std::io::Result<Self> {
-        let folder = tempfile::Builder::new()
+        let directory = tempfile::Builder::new()
             .prefix("dynamokv-demo-")
             .tempdir()?;
         Ok(Self {
@@ -39,7 +39,7 @@ impl Cluster {
             machines: BTreeMap::new(),
             names: BTreeMap::new(),
             cut_off: CutOff::default(),
-            folder,
+            directory,
         })
     }
 
@@ -48,7 +48,7 @@ impl Cluster {
         let disk = if self.engine == EngineKind::Memory {
             "a memory engine as its disk, which outlives a kill".to_owned()
         } else {
-            format!("its own data under {}", self.folder.path().display())
+            format!("its own data under {}", self.directory.path().display())
         };
         format!(
             "Real nodes in one process; each has its own gRPC server, its own gossip, and {disk}."
@@ -65,7 +65,7 @@ impl Cluster {
         // A tenth of the default, so that the demo does not have to wait for gossip.
         config.gossip_interval_ms = 100;
         make_patient(&mut config);
-        config.data_dir = self.folder.path().join(name);
+        config.data_dir = self.directory.path().join(name);
 
         let client = Client::new(name, &config.listen)?;
         let plug = Plug::new(Tcp, config.listen.clone(), Arc::clone(&self.cut_off));

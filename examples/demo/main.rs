@@ -89,7 +89,7 @@ async fn main() -> ExitCode {
         .with_env_filter(log)
         .with_writer(std::io::stderr)
         .init();
-    // In any case the cluster is dropped: its nodes stop and its folder is deleted.
+    // In any case the cluster is dropped: its nodes stop and its directory is deleted.
     let played = tokio::select! {
         biased;
         asked = asked_to_stop() => asked.and(Err(std::io::Error::other("the demo was interrupted"))),

@@ -87,15 +87,15 @@ fn generate(mut code: tonic_prost_build::Builder, file: Vec<FileDescriptorProto>
         );
     }
 
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
     // Rare fields must not make every put larger.
     let code = code.boxed(".dynamokv.v1.PutRequest.increment");
     let code = code.boxed(".dynamokv.v1.PutRequest.settle");
     let code = code.boxed(".dynamokv.v1.Call.operation.watch");
     let code = code.boxed(".dynamokv.v1.Reply.outcome.watch");
-    let code = code.bytes(".").emit_rerun_if_changed(false).out_dir(folder);
+    let code = code.bytes(".").emit_rerun_if_changed(false).out_dir(directory);
     code.compile_fds(FileDescriptorSet { file }).unwrap();
-    fs::read(folder.join("dynamokv.v1.rs")).unwrap()
+    fs::read(directory.join("dynamokv.v1.rs")).unwrap()
 }
 
 fn check(path: &str, current: &[u8]) {

@@ -50,15 +50,15 @@ fn the_table_of_stages_is_that_of_the_code() {
     );
 }
 
-/// Folders that the pages and comments speak of.
-const FOLDERS: [&str; 10] = [
+/// Directories that the pages and comments speak of.
+const DIRECTORIES: [&str; 10] = [
     "src", "crates", "tests", "docs", "benches", "deploy", "scripts", "examples", "proto",
     "clients",
 ];
 
-/// All files below the folder whose names have one of the endings.
-fn files(folder: &Path, endings: &[&str], found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
+/// All files below the directory whose names have one of the endings.
+fn files(directory: &Path, endings: &[&str], found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let is_generated = ["node_modules", "dist", "build", "target"]
             .iter()
@@ -76,8 +76,8 @@ fn files(folder: &Path, endings: &[&str], found: &mut Vec<PathBuf>) {
 
 fn files_of_the_project(endings: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for folder in FOLDERS {
-        files(Path::new(folder), endings, &mut found);
+    for directory in DIRECTORIES {
+        files(Path::new(directory), endings, &mut found);
     }
     found
 }
@@ -127,12 +127,12 @@ fn local_links(text: &str) -> impl Iterator<Item = &str> {
         .filter(|link| !link.contains("://"))
 }
 
-/// Says why a link of a page leads nowhere. The link is relative to `folder`.
-fn broken_link(page: &Path, folder: &Path, link: &str) -> Option<String> {
+/// Says why a link of a page leads nowhere. The link is relative to `directory`.
+fn broken_link(page: &Path, directory: &Path, link: &str) -> Option<String> {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let target = match file {
         "" => page.to_owned(),
-        file => folder.join(file),
+        file => directory.join(file),
     };
     if !target.exists() {
         return Some(format!("{}: no file {link}", page.display()));
@@ -149,20 +149,20 @@ fn every_link_and_path_of_a_page_leads_somewhere() {
     let mut broken = Vec::new();
     for page in &pages {
         let text = prose(&std::fs::read_to_string(page).unwrap());
-        let folder = page.parent().unwrap();
-        broken.extend(local_links(&text).filter_map(|link| broken_link(page, folder, link)));
+        let directory = page.parent().unwrap();
+        broken.extend(local_links(&text).filter_map(|link| broken_link(page, directory, link)));
 
         let names = text.split('`').skip(1).step_by(2);
         let paths = names.filter(|name| {
             let is_plain = !name.contains(|letter: char| " *{<".contains(letter));
             is_plain
-                && FOLDERS
+                && DIRECTORIES
                     .iter()
-                    .any(|folder| name.starts_with(&format!("{folder}/")))
+                    .any(|directory| name.starts_with(&format!("{directory}/")))
         });
         for path in paths {
             // A crate's own page counts from the crate.
-            if !Path::new(path).exists() && !folder.join(path).exists() {
+            if !Path::new(path).exists() && !directory.join(path).exists() {
                 broken.push(format!("{}: no file `{path}`", page.display()));
             }
         }

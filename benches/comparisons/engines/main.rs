@@ -31,8 +31,8 @@ fn main() -> Result<(), Failure> {
     };
     let mut columns = Vec::new();
     for (name, open) in ALL {
-        let folder = tempfile::tempdir()?;
-        columns.push((name, measure(folder.path(), *open, count)?));
+        let directory = tempfile::tempdir()?;
+        columns.push((name, measure(directory.path(), *open, count)?));
     }
     let heads: Vec<&str> = columns.iter().map(|(name, _)| **name).collect();
     println!("| | {} |", heads.join(" | "));
@@ -49,12 +49,12 @@ fn main() -> Result<(), Failure> {
 
 type Rows = Vec<(String, String)>;
 
-fn measure(folder: &Path, open: Open, count: usize) -> Result<Rows, Failure> {
+fn measure(directory: &Path, open: Open, count: usize) -> Result<Rows, Failure> {
     let mut rows = Rows::new();
     let mut row = |what: &str, figure: String| rows.push((what.to_owned(), figure));
     let items = items(count);
     let written_before = written_bytes()?;
-    let engine = open(folder)?;
+    let engine = open(directory)?;
 
     let batches = |engine: &dyn Peer| -> Result<(), Failure> {
         for batch in items.chunks(BATCH) {
@@ -106,13 +106,13 @@ fn measure(folder: &Path, open: Open, count: usize) -> Result<Rows, Failure> {
     }
 
     drop(engine);
-    let on_disk = bytes_of(folder)? as f64 / (count * VALUE_BYTES) as f64;
+    let on_disk = bytes_of(directory)? as f64 / (count * VALUE_BYTES) as f64;
     row(
         "bytes on disk for each byte of data, after a stop",
         format!("{on_disk:.1}"),
     );
     let begun = Instant::now();
-    drop(open(folder)?);
+    drop(open(directory)?);
     row("opening, ms", format!("{}", begun.elapsed().as_millis()));
     Ok(rows)
 }
@@ -189,9 +189,9 @@ fn written_bytes() -> Result<u64, Failure> {
         .parse()?)
 }
 
-fn bytes_of(folder: &Path) -> Result<u64, Failure> {
+fn bytes_of(directory: &Path) -> Result<u64, Failure> {
     let mut bytes = 0;
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let about = entry.metadata()?;
         bytes += if about.is_dir() {

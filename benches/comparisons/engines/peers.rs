@@ -26,19 +26,19 @@ pub(crate) trait Peer: Send + Sync {
 pub(crate) type Open = fn(&Path) -> Result<Box<dyn Peer>, Failure>;
 
 pub(crate) const ALL: &[(&str, Open)] = &[
-    ("log", |folder| {
-        let engine = LogEngine::open(folder, Family::CLUSTER, &LogOptions::default())?;
+    ("log", |directory| {
+        let engine = LogEngine::open(directory, Family::CLUSTER, &LogOptions::default())?;
         Ok(Box::new(Ours(engine)))
     }),
     #[cfg(feature = "rocksdb")]
-    ("RocksDB", |folder| {
+    ("RocksDB", |directory| {
         use dynamokv_storage::{RocksEngine, RocksOptions};
-        let engine = RocksEngine::open(folder, Family::CLUSTER, &RocksOptions::default())?;
+        let engine = RocksEngine::open(directory, Family::CLUSTER, &RocksOptions::default())?;
         Ok(Box::new(Ours(engine)))
     }),
-    ("fjall", |folder| Ok(Box::new(Fjall::open(folder)?))),
-    ("redb", |folder| {
-        Ok(Box::new(Database::create(folder.join("redb"))?))
+    ("fjall", |directory| Ok(Box::new(Fjall::open(directory)?))),
+    ("redb", |directory| {
+        Ok(Box::new(Database::create(directory.join("redb"))?))
     }),
 ];
 
@@ -75,8 +75,8 @@ struct Fjall {
 }
 
 impl Fjall {
-    fn open(folder: &Path) -> Result<Self, Failure> {
-        let database = fjall::Database::builder(folder).open()?;
+    fn open(directory: &Path) -> Result<Self, Failure> {
+        let database = fjall::Database::builder(directory).open()?;
         let items = database.keyspace("items", fjall::KeyspaceCreateOptions::default)?;
         Ok(Self { database, items })
     }

@@ -208,7 +208,7 @@ impl Error {
             Self::Unconfirmed => "confirm with --yes, or preview the change with --dry-run",
             Self::Failed(_) => "see the log of the node that the message names",
             Self::Damaged(_) => {
-                "create the folder from a snapshot with `dynamokv restore`, or replace the node by an empty one with `dynamokv replace`"
+                "create the directory from a snapshot with `dynamokv restore`, or replace the node by an empty one with `dynamokv replace`"
             }
             Self::Io { .. } => "check the path and its permissions",
         }

@@ -21,7 +21,7 @@ pub(crate) struct SecurityArgs {
     #[command(flatten)]
     secret: SecretArgs,
     /// Your client certificate, NAME.crt. By default, NAME.key and ca.crt are read from the same
-    /// folder
+    /// directory
     #[arg(long, env = "DYNAMOKV_TLS_CERT", help_heading = CONNECTION_HEADING, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
     /// Private key of the certificate, if it is not NAME.key

@@ -150,26 +150,26 @@ struct Cluster {
     values: BTreeMap<String, String>,
     /// The secrets of the access tokens, by their names.
     tokens: BTreeMap<String, String>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Cluster {
     async fn unpack(name: &str) -> Self {
         let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/unfinished");
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut tar = Command::new("tar");
         tar.arg("-xmzf")
             .arg(archives.join(format!("{name}.tar.gz")))
-            .current_dir(&folder);
+            .current_dir(&directory);
         assert!(tar.status().await.unwrap().success());
 
-        let answers = std::fs::read(folder.path().join("answers.json")).unwrap();
+        let answers = std::fs::read(directory.path().join("answers.json")).unwrap();
         let Answers { values, tokens } = serde_json::from_slice(&answers).unwrap();
         let cluster = Self {
             nodes: BTreeMap::new(),
             values,
             tokens,
-            folder,
+            directory,
         };
 
         let shell = Dynamokv::through([reserved_address().as_str()]);
@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     async fn start(&mut self, names: &[&'static str]) {

@@ -135,8 +135,9 @@ pub enum Error {
         reason: Damage,
     },
 
-    /// An entry that the store needs for itself is unreadable. Restore the folder from a snapshot.
-    #[error("entry {entry:?} of the store is damaged: restore the data folder from a snapshot")]
+    /// An entry that the store needs for itself is unreadable. Restore the directory from a
+    /// snapshot.
+    #[error("entry {entry:?} of the store is damaged: restore the data directory from a snapshot")]
     DamagedMeta {
         /// Name of the entry.
         entry: Arc<str>,
@@ -170,7 +171,7 @@ pub enum Error {
 
     /// The store belongs to another node, whose dots must not be issued under this id.
     #[error(
-        "the store belongs to node {found:016x}, not to node {given:016x}: check the data folder and the node id"
+        "the store belongs to node {found:016x}, not to node {given:016x}: check the data directory and the node id"
     )]
     ForeignNode {
         /// The node id in the store.
@@ -195,75 +196,75 @@ pub enum Error {
     #[error("the store is closed")]
     Closed,
 
-    /// Another process, or another handle of this one, has the folder open.
-    #[error("{} is in use ({reason}): close the store or stop the process that has it open, or choose another folder", path.display())]
+    /// Another process, or another handle of this one, has the directory open.
+    #[error("{} is in use ({reason}): close the store or stop the process that has it open, or choose another directory", path.display())]
     InUse {
-        /// The folder.
+        /// The directory.
         path: Arc<Path>,
         /// The engine's error message.
         reason: Arc<str>,
     },
 
-    /// The folder cannot be created or written.
+    /// The directory cannot be created or written.
     #[error("{} cannot be written ({reason}): check the path, its owner and its mount", path.display())]
     NotWritable {
-        /// The folder.
+        /// The directory.
         path: Arc<Path>,
         /// The operating system's error message.
         reason: Arc<str>,
     },
 
-    /// There is no database in the folder.
+    /// There is no database in the directory.
     #[error("{} holds no store: check the path", path.display())]
     NoStore {
-        /// The folder.
+        /// The directory.
         path: Arc<Path>,
     },
 
-    /// A restore into the folder is in progress or was interrupted. It has no complete data yet.
+    /// A restore into the directory is in progress or was interrupted. It has no complete data yet.
     #[error("{} holds an unfinished restore: wait for it to finish, or retry it", path.display())]
     Unfinished {
-        /// The folder.
+        /// The directory.
         path: Arc<Path>,
     },
 
-    /// The folder has a store of an engine that this program was built without.
-    #[error("{} holds a store of RocksDB, which this program was built without: build it with the feature `rocksdb`, or choose another folder", path.display())]
+    /// The directory has a store of an engine that this program was built without.
+    #[error("{} holds a store of RocksDB, which this program was built without: build it with the feature `rocksdb`, or choose another directory", path.display())]
     NotBuiltIn {
-        /// The folder.
+        /// The directory.
         path: Arc<Path>,
     },
 
-    /// The folder has a column family that was not requested. It belongs to another store, or the
-    /// list of families is incomplete.
-    #[error("{} has the column family {family:?}, which was not requested: add it, or choose another folder", path.display())]
+    /// The directory has a column family that was not requested. It belongs to another store, or
+    /// the list of families is incomplete.
+    #[error("{} has the column family {family:?}, which was not requested: add it, or choose another directory", path.display())]
     ForeignFamily {
-        /// The folder.
+        /// The directory.
         path: Arc<Path>,
-        /// The family in the folder.
+        /// The family in the directory.
         family: Arc<str>,
     },
 
-    /// No checkpoint was written, since the folder exists. It was not changed.
-    #[error("cannot write a checkpoint: {} exists already; choose another folder", path.display())]
+    /// No checkpoint was written, since the directory exists. It was not changed.
+    #[error("cannot write a checkpoint: {} exists already; choose another directory", path.display())]
     CheckpointExists {
-        /// The folder.
+        /// The directory.
         path: Arc<Path>,
     },
 
     /// A column family of the store is missing, so opening it would silently lose data.
-    #[error("{} holds a store without its column family {:?}: restore the folder from a snapshot", path.display(), family.as_str())]
+    #[error("{} holds a store without its column family {:?}: restore the directory from a snapshot", path.display(), family.as_str())]
     MissingFamily {
-        /// The folder.
+        /// The directory.
         path: Arc<Path>,
         /// The missing family.
         family: Family,
     },
 
     /// No checkpoint was written. The running store is not affected.
-    #[error("cannot write a checkpoint to {} ({reason}): choose a new folder below one that exists and is writable, with enough space", path.display())]
+    #[error("cannot write a checkpoint to {} ({reason}): choose a new directory below one that exists and is writable, with enough space", path.display())]
     Checkpoint {
-        /// The folder.
+        /// The directory.
         path: Arc<Path>,
         /// The engine's error message.
         reason: Arc<str>,
@@ -274,7 +275,7 @@ pub enum Error {
     CheckpointUnsupported {
         /// The engine's name.
         engine: &'static str,
-        /// The requested folder.
+        /// The requested directory.
         path: Arc<Path>,
     },
 
@@ -325,9 +326,9 @@ pub enum Error {
     },
 
     /// Some data on the disk is damaged and cannot be read; all other data can. Get it from another
-    /// replica, or restore the folder from a snapshot.
+    /// replica, or restore the directory from a snapshot.
     #[error(
-        "data of the {engine} engine is damaged ({reason}): restore the folder from a snapshot"
+        "data of the {engine} engine is damaged ({reason}): restore the directory from a snapshot"
     )]
     Corrupted {
         /// The engine's name.

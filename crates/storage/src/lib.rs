@@ -29,7 +29,8 @@ pub use engine::{
 };
 #[doc(no_inline)]
 pub use engine::{
-    Claim, Draft, EngineStatistics, FolderKind, Loss, ScrubPage, open_folder, open_folder_read_only,
+    Claim, DirectoryKind, Draft, EngineStatistics, Loss, ScrubPage, open_directory,
+    open_directory_read_only,
 };
 #[cfg(feature = "rocksdb")]
 pub use engine::{RocksEngine, RocksOptions};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use dynamokv_storage::engine::log::{Files, Upkeep};
 use dynamokv_storage::planted;
-use dynamokv_storage::testing::{FAMILIES, SimDisk, folder_suite};
+use dynamokv_storage::testing::{FAMILIES, SimDisk, directory_suite};
 use dynamokv_storage::{Batch, Engine, Error, Family, LogEngine, LogOptions, Result};
 
 const FAMILY: Family = Family::OBJECTS;
@@ -84,12 +84,12 @@ fn holds_unless(bug: &'static str, holds: impl Fn(Option<&'static str>) -> bool)
 }
 
 #[test]
-fn the_log_engine_conforms_in_a_folder() {
+fn the_log_engine_conforms_in_a_directory() {
     let options = LogOptions {
         segment_bytes_max: 64 << 10,
         ..LogOptions::default()
     };
-    folder_suite(tempfile::tempdir().unwrap().path(), |path| {
+    directory_suite(tempfile::tempdir().unwrap().path(), |path| {
         Ok(Box::new(LogEngine::open(path, FAMILIES, &options)?))
     });
 }

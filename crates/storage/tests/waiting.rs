@@ -54,8 +54,8 @@ fn the_log_calls_the_hook_only_for_values_outside_of_the_page_cache() {
 
     waiting::set_hook(hook);
     let parent = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let folder = parent.path().join("new/data");
-    let engine = LogEngine::open(&folder, Family::RAW, &LogOptions::default()).unwrap();
+    let directory = parent.path().join("new/data");
+    let engine = LogEngine::open(&directory, Family::RAW, &LogOptions::default()).unwrap();
     let mut batch = Batch::new();
     batch.put(&Family::DEFAULT, "key", vec![7; 8 << 20]);
     engine.write(batch).unwrap();
@@ -67,7 +67,7 @@ fn the_log_calls_the_hook_only_for_values_outside_of_the_page_cache() {
         WAITS.get() - before
     };
 
-    let paths = std::fs::read_dir(&folder).unwrap();
+    let paths = std::fs::read_dir(&directory).unwrap();
     let files = paths.filter_map(|entry| std::fs::File::open(entry.unwrap().path()).ok());
     let log = files.max_by_key(|file| file.metadata().unwrap().len());
     let log = log.unwrap();
@@ -87,13 +87,13 @@ fn the_log_calls_the_hook_only_for_values_outside_of_the_page_cache() {
 #[test]
 fn a_write_to_the_log_calls_the_hook_only_if_the_buffer_is_full() {
     waiting::set_hook(hook);
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let options = LogOptions {
         upkeep: Upkeep::Manual,
         buffers_writes: true,
         ..LogOptions::default()
     };
-    let engine = LogEngine::open(folder.path(), Family::RAW, &options).unwrap();
+    let engine = LogEngine::open(directory.path(), Family::RAW, &options).unwrap();
     let waits_of_a_write = |bytes| {
         let before = WAITS.get();
         let mut batch = Batch::new();

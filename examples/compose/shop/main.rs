@@ -13,7 +13,7 @@ use dynamokv_storage::{Family, LogEngine, LogOptions};
 
 use crate::cluster::{Cluster, Machines, Name, eventually};
 
-/// Folders of this machine, and TCP with TLS.
+/// Directories of this machine, and TCP with TLS.
 struct Loopback {
     data: PathBuf,
     secret: Secret,
@@ -22,10 +22,10 @@ struct Loopback {
 impl Machines for Loopback {
     async fn start(&self, name: Name, config: Config) -> Result<Node> {
         // The last requests of a crashed node may still have its engine open.
-        let folder = self.data.join(name);
+        let directory = self.data.join(name);
         let open = async || {
             Ok(LogEngine::open(
-                &folder,
+                &directory,
                 Family::CLUSTER,
                 &LogOptions::default(),
             )?)
@@ -38,9 +38,9 @@ impl Machines for Loopback {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let machines = Loopback {
-        data: folder.path().to_owned(),
+        data: directory.path().to_owned(),
         secret: Secret::create()?,
     };
     scenes::play(Cluster::new(machines)).await

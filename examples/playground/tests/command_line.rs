@@ -45,8 +45,8 @@ async fn an_export_is_imported_into_another_cluster() {
     let target = single().await;
     source.client().put("cart", "milk", b"").await.unwrap();
 
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("keys.jsonl");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("keys.jsonl");
     let file = file.to_str().unwrap();
     assert_eq!(
         run(&source, &["export", "--to", file]).await,

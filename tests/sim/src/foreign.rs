@@ -40,7 +40,7 @@ impl ForeignNode {
         let around = Surroundings {
             resolver: None,
             engine: Arc::new(MemoryEngine::new(Family::CLUSTER)),
-            folder_identity: None,
+            directory_identity: None,
             sync_mode: SyncMode::Manual,
             random_seed: world.draw_seed(),
             wall_clock: crate::host::wall_clock(move || clock.now(), &Arc::default()),

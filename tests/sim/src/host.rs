@@ -48,7 +48,7 @@ pub struct Host {
     /// An older copy of the disk, made while the node ran.
     pub(crate) backup: Option<Disk>,
     /// Changes when older files take the place of the disk. A block device that goes back keeps it.
-    folder_identity: u128,
+    directory_identity: u128,
     /// A copy of the disk as the last clean stop left it.
     pub(crate) cold_copy: Option<Disk>,
     /// Whether the node refuses to start on this disk, because the disk is too old or damaged.
@@ -108,7 +108,7 @@ impl Host {
             running: None,
             clock_skew_ms: Arc::default(),
             backup: None,
-            folder_identity: 0,
+            directory_identity: 0,
             cold_copy: None,
             turned_away: false,
             clone: false,
@@ -269,7 +269,7 @@ impl Host {
         let clock = Arc::clone(world);
         let around = Surroundings {
             engine: Arc::clone(&plug) as Arc<dyn Engine>,
-            folder_identity: Some(self.folder_identity),
+            directory_identity: Some(self.directory_identity),
             sync_mode: SyncMode::Manual,
             random_seed,
             wall_clock: wall_clock(move || clock.now(), &self.clock_skew_ms),
@@ -441,7 +441,7 @@ impl Host {
         if let Some(backup) = self.backup.take() {
             self.disk = backup;
             self.outrun = true;
-            self.folder_identity += u128::from(!self.config.require_catch_up);
+            self.directory_identity += u128::from(!self.config.require_catch_up);
         }
     }
 

@@ -14,7 +14,9 @@ use crate::{Client, PATIENCE, eventually};
 /// The example program that the tests run. Cargo builds examples together with the tests.
 pub fn program() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
-    let mut places = tests.ancestors().map(|folder| folder.join("examples/node"));
+    let mut places = tests
+        .ancestors()
+        .map(|directory| directory.join("examples/node"));
     let program = places.find(|place| place.is_file());
     program.expect("the example is missing: `cargo build --example node` first")
 }
@@ -36,7 +38,7 @@ pub fn spawn(command: &mut Command) -> Child {
 pub struct Machine {
     /// The flags of each start. By default they make the node gossip fast.
     pub flags: Vec<String>,
-    folder: PathBuf,
+    directory: PathBuf,
     log: Option<PathBuf>,
     /// Keeps the port from other tests while the node is down.
     port: Port,
@@ -44,20 +46,20 @@ pub struct Machine {
 
 impl Machine {
     /// Returns a machine with this data directory and a free port.
-    pub fn new(folder: &Path) -> Self {
+    pub fn new(directory: &Path) -> Self {
         Self {
             flags: vec!["--gossip-interval-ms=100".to_owned()],
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             log: None,
             port: Port::reserve(),
         }
     }
 
     /// As [`new`](Self::new), with the log in a file beside the data directory.
-    pub fn with_log(folder: &Path) -> Self {
+    pub fn with_log(directory: &Path) -> Self {
         Self {
-            log: Some(folder.with_extension("log")),
-            ..Self::new(folder)
+            log: Some(directory.with_extension("log")),
+            ..Self::new(directory)
         }
     }
 
@@ -69,7 +71,7 @@ impl Machine {
     /// Returns the command of one start, with further flags.
     pub fn command(&self, more: &[&str]) -> Command {
         let mut command = command(&["--listen", self.address(), "--data-dir"]);
-        command.arg(&self.folder).args(&self.flags).args(more);
+        command.arg(&self.directory).args(&self.flags).args(more);
         if let Some(log) = &self.log {
             command.stderr(File::options().create(true).append(true).open(log).unwrap());
         }
@@ -105,8 +107,8 @@ pub struct Process {
 
 impl Process {
     /// Starts a node on this data directory.
-    pub async fn start(folder: &Path, more: &[&str]) -> Self {
-        Machine::new(folder).start(more).await
+    pub async fn start(directory: &Path, more: &[&str]) -> Self {
+        Machine::new(directory).start(more).await
     }
 
     /// Runs the command of a node or gateway, and waits for the line with its address.
@@ -180,7 +182,7 @@ impl Process {
             stat.is_ok_and(|stat| stat.contains(") T "))
         };
         eventually("all threads stand still", async || {
-            // This folder exists on Linux only.
+            // This directory exists on Linux only.
             std::fs::read_dir(&tasks).is_ok_and(|mut tasks| tasks.all(is_stopped))
                 || !cfg!(target_os = "linux")
         })
@@ -228,16 +230,20 @@ pub async fn refused(mut command: Command) -> String {
     String::from_utf8(output.stderr).unwrap()
 }
 
-/// Starts three members with their data in the folders `n1` to `n3`.
-pub async fn three(folder: &Path, more: &[&str]) -> Vec<Process> {
-    three_on(Machine::new, folder, more).await
+/// Starts three members with their data in the directories `n1` to `n3`.
+pub async fn three(directory: &Path, more: &[&str]) -> Vec<Process> {
+    three_on(Machine::new, directory, more).await
 }
 
 /// As [`three`], on other machines.
-pub async fn three_on(machine: fn(&Path) -> Machine, folder: &Path, more: &[&str]) -> Vec<Process> {
+pub async fn three_on(
+    machine: fn(&Path) -> Machine,
+    directory: &Path,
+    more: &[&str],
+) -> Vec<Process> {
     let mut nodes = Vec::new();
     for name in ["n1", "n2", "n3"] {
-        nodes.push(machine(&folder.join(name)).join(&nodes, more).await);
+        nodes.push(machine(&directory.join(name)).join(&nodes, more).await);
     }
     await_members(&nodes).await;
     nodes

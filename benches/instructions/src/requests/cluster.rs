@@ -28,7 +28,7 @@ pub(super) struct Cluster {
 struct Member {
     node: TestNode,
     engine: Arc<LogEngine>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Cluster {
@@ -105,13 +105,13 @@ async fn start(id: u64, host: &str, pipes: &Pipes) -> Result<Member> {
     // Anti-entropy and the scrub go by time: one turn more would look like dearer requests.
     config.exchange_interval_ms = 60_000;
 
-    let folder = TempDir::new()?;
+    let directory = TempDir::new()?;
     let options = LogOptions {
         upkeep: Upkeep::Manual,
         buffers_writes: true,
         ..LogOptions::default()
     };
-    let engine = Arc::new(LogEngine::open(&folder, Family::CLUSTER, &options)?);
+    let engine = Arc::new(LogEngine::open(&directory, Family::CLUSTER, &options)?);
 
     let pipes = pipes.clone();
     let mut node = TestNode::new(config, Some(Arc::clone(&engine) as _))
@@ -122,6 +122,6 @@ async fn start(id: u64, host: &str, pipes: &Pipes) -> Result<Member> {
     Ok(Member {
         node,
         engine,
-        _folder: folder,
+        _directory: directory,
     })
 }

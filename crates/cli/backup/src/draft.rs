@@ -16,7 +16,7 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Writes the plan of a backup into a new folder of `parent`.
+    /// Writes the plan of a backup into a new directory of `parent`.
     pub(crate) async fn begin(
         parent: &Place,
         mut manifest: Manifest,

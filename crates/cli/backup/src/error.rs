@@ -13,7 +13,7 @@ pub enum Error {
     /// The disk or the server has failed or refused: mend that, and repeat the call.
     #[error("{path}: {reason}")]
     Access {
-        /// The file or folder.
+        /// The file or directory.
         path: String,
         /// The error of the system or the server.
         reason: String,
@@ -24,7 +24,7 @@ pub enum Error {
     /// The place has backups of several clusters or keyspaces: name one.
     #[error("{0}")]
     Ambiguous(String),
-    /// The backup in this folder has no manifest yet: continue it, or name another.
+    /// The backup in this directory has no manifest yet: continue it, or name another.
     #[error("{0} is unfinished")]
     Unfinished(String),
     /// A file is missing, cut, changed or misplaced: use another copy or another backup.

@@ -31,7 +31,7 @@ pub(crate) const CERTIFICATE: &str = "certificate/";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Manifest {
-    /// The name of its folder when it was written.
+    /// The name of its directory when it was written.
     pub name: String,
     /// The name of the cluster.
     pub cluster: String,

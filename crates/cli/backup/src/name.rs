@@ -50,7 +50,7 @@ pub(crate) fn after(last: Option<Order<'_>>, plan: &Manifest, random: u32) -> St
     }
 }
 
-/// Returns whether a folder is named as a backup. Others are neither read nor deleted.
+/// Returns whether a directory is named as a backup. Others are neither read nor deleted.
 pub(crate) fn is_name(name: &str) -> bool {
     let is_like = |(byte, model): (u8, u8)| byte == model || model == b'0' && byte.is_ascii_digit();
     let model = "00000000T000000Z-";

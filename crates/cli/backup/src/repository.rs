@@ -12,13 +12,13 @@ use crate::{Backup, Draft, Error, Manifest, Place, Result, SHARDS};
 #[derive(Debug)]
 pub struct Repository {
     pub(crate) place: Place,
-    /// By the names of their folders.
+    /// By the names of their directories.
     pub(crate) found: BTreeMap<String, Found>,
-    /// The folders whose deletion was interrupted.
+    /// The directories whose deletion was interrupted.
     pub(crate) pruned: Vec<String>,
 }
 
-/// What the folder of a backup has.
+/// What the directory of a backup has.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Found {
@@ -41,8 +41,8 @@ impl Found {
 }
 
 impl Repository {
-    /// Reads the manifests in a place. If that is the folder of a backup, opens the place above it,
-    /// and also returns the name of the folder.
+    /// Reads the manifests in a place. If that is the directory of a backup, opens the place above
+    /// it, and also returns the name of the directory.
     ///
     /// # Errors
     /// [`Error::Access`] for the place itself. A backup that cannot be read is [`Found::Unreadable`].
@@ -64,7 +64,7 @@ impl Repository {
 
         let mut found = BTreeMap::new();
         let mut pruned = Vec::new();
-        for name in listing.folders {
+        for name in listing.directories {
             if is_name(&name) || Some(&name) == named.as_ref() {
                 match look(&place.child(&name)).await {
                     Ok(Some(state)) => drop(found.insert(name, state)),
@@ -84,8 +84,8 @@ impl Repository {
         ))
     }
 
-    /// Returns each backup with the name of its folder, the oldest first. A backup follows those that
-    /// were in the place when it began, whatever the clocks said.
+    /// Returns each backup with the name of its directory, the oldest first. A backup follows those
+    /// that were in the place when it began, whatever the clocks said.
     pub fn all(&self) -> Vec<(&str, &Found)> {
         let mut all: Vec<_> = self
             .found
@@ -238,7 +238,7 @@ impl Repository {
     }
 }
 
-/// Returns `None` for a folder that is being deleted, or is empty.
+/// Returns `None` for a directory that is being deleted, or is empty.
 async fn look(place: &Place) -> Result<Option<Found>> {
     if let Some(manifest) = manifest::load::<Manifest>(place, MANIFEST).await? {
         return Ok(Some(Found::Complete(manifest.into())));

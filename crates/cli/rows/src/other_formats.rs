@@ -15,7 +15,7 @@ pub(crate) fn of_bytes(sample: &[u8]) -> Option<&'static str> {
             "the file is compressed with zstd; unpack it with `zstd -dc`"
         }
         _ if is_redis_dump(sample) => {
-            "the file is a dump of Redis; load it by `redis-server --dir FOLDER --dbfilename FILE \
+            "the file is a dump of Redis; load it by `redis-server --dir DIRECTORY --dbfilename FILE \
              --bind 127.0.0.1 --port 6390`, and import redis://127.0.0.1:6390"
         }
         _ if sample.starts_with(b"*2\r\n$6\r\nSELECT\r\n") => {

@@ -19,7 +19,7 @@ pub(crate) enum BackupCommand {
     /// If a restore is interrupted, run the same command again to resume it. To restore the
     /// snapshot of one node instead, use `dynamokv restore`.
     Restore(RestoreBackupArgs),
-    /// Lists the backups in a folder or in S3
+    /// Lists the backups in a directory or in S3
     List(BackupPlace),
     /// Reads and checks every file of a backup
     Verify(ChosenBackup),
@@ -31,7 +31,8 @@ pub(crate) enum BackupCommand {
 pub(crate) struct CreateBackupArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// Where to store backups: a local folder, or s3://BUCKET/PATH. Each backup gets a subfolder
+    /// Where to store backups: a local directory, or s3://BUCKET/PATH. Each backup gets a
+    /// subdirectory
     #[arg(long, value_name = "LOCATION")]
     pub(crate) to: String,
     /// Back up only these keyspaces, separated by commas [default: all]
@@ -88,7 +89,7 @@ impl Owners {
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupPlace {
-    /// The folder or s3://BUCKET/PATH that contains the backups
+    /// The directory or s3://BUCKET/PATH that contains the backups
     #[arg(long, value_name = "LOCATION")]
     pub(crate) from: String,
 }

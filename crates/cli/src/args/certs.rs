@@ -25,8 +25,8 @@ pub(crate) enum CertsCommand {
     /// Each gets a new private key. The old certificate stays valid until it expires or is denied,
     /// and `dynamokv certs list` still shows it.
     Renew(RenewArgs),
-    /// Lists the certificates in the CA's folder, with their serial numbers
-    List(Folder),
+    /// Lists the certificates in the CA's directory, with their serial numbers
+    List(Directory),
     /// Shows the certificate that each node uses, and when it expires
     Show(Connect),
     /// Revokes a certificate on all nodes and gateways, even for open connections
@@ -40,7 +40,7 @@ pub(crate) struct SerialArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
     #[command(flatten)]
-    pub(crate) folder: Folder,
+    pub(crate) directory: Directory,
     /// Serial number, as `dynamokv certs list` or `openssl x509 -serial` prints it
     pub(crate) serial: String,
 }
@@ -48,7 +48,7 @@ pub(crate) struct SerialArgs {
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
     #[command(flatten)]
-    pub(crate) folder: Folder,
+    pub(crate) directory: Directory,
     /// How long the CA is valid
     #[arg(long, value_name = "TIME", default_value = "3650d", value_parser = time)]
     pub(crate) expires: Duration,
@@ -65,7 +65,7 @@ pub(crate) struct NodeCertsArgs {
     #[arg(long = "host", value_name = "HOST", value_parser = host)]
     pub(crate) hosts: Vec<String>,
     #[command(flatten)]
-    pub(crate) folder: Folder,
+    pub(crate) directory: Directory,
     /// How long the certificates are valid
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = time)]
     pub(crate) expires: Duration,
@@ -81,7 +81,7 @@ pub(crate) struct ClientCertArgs {
     #[arg(long = "host", value_name = "HOST", value_parser = host)]
     pub(crate) hosts: Vec<String>,
     #[command(flatten)]
-    pub(crate) folder: Folder,
+    pub(crate) directory: Directory,
     /// How long the certificate is valid
     #[arg(long, value_name = "TIME", default_value = "365d", value_parser = time)]
     pub(crate) expires: Duration,
@@ -93,16 +93,16 @@ pub(crate) struct RenewArgs {
     #[arg(required = true)]
     pub(crate) names: Vec<String>,
     #[command(flatten)]
-    pub(crate) folder: Folder,
+    pub(crate) directory: Directory,
     /// How long the certificates are valid [default: as long as each was issued for]
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) expires: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Folder {
-    /// Folder of the certificate authority (CA) and its certificates
-    #[arg(long = "dir", value_name = "FOLDER", default_value = "certs")]
+pub(crate) struct Directory {
+    /// Directory of the certificate authority (CA) and its certificates
+    #[arg(long = "dir", value_name = "DIRECTORY", default_value = "certs")]
     pub(crate) path: PathBuf,
 }
 

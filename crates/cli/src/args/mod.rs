@@ -7,8 +7,8 @@ mod change;
 mod console;
 pub(crate) mod crdt;
 mod data;
+mod directory;
 mod examples;
-mod folder;
 pub(crate) mod groups;
 mod key;
 mod keyspace;
@@ -40,7 +40,7 @@ pub(crate) use console::{ConsoleArgs, EventsArgs, PageArgs, TopArgs};
 pub(crate) use data::{
     DeleteArgs, GetArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs, Repeat, TouchArgs,
 };
-pub(crate) use folder::{RejoinArgs, RestoreArgs, VerifyArgs};
+pub(crate) use directory::{RejoinArgs, RestoreArgs, VerifyArgs};
 pub(crate) use key::KeyBytes;
 pub(crate) use keyspace::{
     DropKeyspaceArgs, KeyspaceArgs, KeyspaceCommand, KeyspaceKind, ListKeyspacesArgs,
@@ -187,7 +187,7 @@ pub(crate) enum Command {
     Playground(PageArgs),
     /// Creates and restores backups of the whole cluster
     ///
-    /// A backup holds one copy of all data, in a folder or in S3, and can be restored into any
+    /// A backup holds one copy of all data, in a directory or in S3, and can be restored into any
     /// cluster. To copy the disk of one node instead, use `dynamokv snapshot`.
     #[command(subcommand)]
     Backup(BackupCommand),
@@ -280,10 +280,10 @@ pub(crate) enum Command {
         /// The shell
         shell: Shell,
     },
-    /// Writes the man pages into a folder
+    /// Writes the man pages into a directory
     Man {
-        /// The folder; created if missing
-        folder: PathBuf,
+        /// The directory; created if missing
+        directory: PathBuf,
     },
 }
 
@@ -341,7 +341,7 @@ pub(crate) struct TransfersArgs {
 pub(crate) struct SnapshotArgs {
     #[command(flatten)]
     pub(crate) connect: Connect,
-    /// Name of the folder to create: 1 to 64 characters of a-z, 0-9, `_` and `-`
+    /// Name of the directory to create: 1 to 64 characters of a-z, 0-9, `_` and `-`
     pub(crate) name: String,
     /// Names, ids or id prefixes of the nodes [default: all nodes given by --node]
     #[arg(value_name = "NODE", value_delimiter = ',', conflicts_with = "all")]

@@ -83,7 +83,7 @@ fn default_of(
 
     let is_path = arg.get_value_names().is_some_and(|names| names == ["FILE"]);
     Ok(match profile.parent() {
-        Some(folder) if is_path && !is_token => folder.join(text).into(),
+        Some(directory) if is_path && !is_token => directory.join(text).into(),
         _ => text.into(),
     })
 }
@@ -106,19 +106,20 @@ fn check(arg: &Arg, text: &str) -> Result<(), String> {
 }
 
 /// Returns the path in `DYNAMOKV_PROFILE`, or else the user's profile, or else the machine's. After
-/// `su` or `sudo`, the folder for configuration may be another user's, and out of sight.
+/// `su` or `sudo`, the directory for configuration may be another user's, and out of sight.
 fn find() -> Option<PathBuf> {
     let named = std::env::var(VARIABLE).ok();
     if let Some(path) = named.as_deref().map(bare).filter(|path| !path.is_empty()) {
         return Some(path.into());
     }
-    let folder = |name| {
+    let directory = |name| {
         std::env::var_os(name)
             .filter(|path| !path.is_empty())
             .map(PathBuf::from)
     };
-    let folder = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
-    let of_user = folder.map(|folder| folder.join("dynamokv/profile.toml"));
+    let directory =
+        directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")));
+    let of_user = directory.map(|directory| directory.join("dynamokv/profile.toml"));
     let of_machine = || {
         std::fs::File::open(OF_MACHINE)
             .ok()

@@ -11,10 +11,10 @@ mod console;
 mod crdt;
 mod data;
 mod delete_items;
+mod directory;
 mod drop_keyspace;
 mod export;
 mod failure;
-mod folder;
 mod import;
 mod keys;
 mod keyspace;
@@ -79,9 +79,9 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Backup(command) => backup::backup(&command, screen).await,
         Command::Export(args) => export::export(&args, screen).await,
         Command::Import(args) => import::import(&args, screen).await,
-        Command::Restore(args) => folder::restore(&args, screen),
-        Command::Rejoin(args) => folder::rejoin(&args, screen),
-        Command::Verify(args) => folder::verify(&args, screen),
+        Command::Restore(args) => directory::restore(&args, screen),
+        Command::Rejoin(args) => directory::rejoin(&args, screen),
+        Command::Verify(args) => directory::verify(&args, screen),
         Command::Leave(args) => change::leave(&args, screen).await,
         Command::Remove(args) => remove::remove(&args, screen).await,
         Command::SetPlace(args) => change::set_place(&args, screen).await,
@@ -90,7 +90,7 @@ pub(crate) async fn run(command: Command, screen: &Screen) -> Result<()> {
         Command::Keyspace(command) => keyspace::keyspace(&command, screen).await,
         Command::Settings(args) => change::settings(&args, screen).await,
         Command::Completions { shell } => shell::completions(shell, screen),
-        Command::Man { folder } => shell::manual(&folder, screen),
+        Command::Man { directory } => shell::manual(&directory, screen),
     }
 }
 

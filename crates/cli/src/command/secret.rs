@@ -29,7 +29,7 @@ fn create(file: Option<&Path>, screen: &Screen) -> Result<()> {
 
     write_private(path, &line).map_err(|error| {
         Error::Failed(format!("{}: {error}", path.display()))
-            .with_hint("name a file that does not exist yet, in a folder that you can write")
+            .with_hint("name a file that does not exist yet, in a directory that you can write")
     })?;
     note(&format!(
         "created {}; whoever reads it has full access to the cluster",

@@ -223,7 +223,7 @@ fn with_hint(error: &dynamokv::Error) -> Error {
         | dynamokv::Error::DataDir {
             reason: Storage::InUse { .. },
             ..
-        } => "stop the process that uses the folder, or use another one with --data-dir",
+        } => "stop the process that uses the directory, or use another one with --data-dir",
         dynamokv::Error::Storage(_) | dynamokv::Error::DataDir { .. } if systemd::is_manager() => {
             "check the disk, and that the data directory exists, belongs to the user of the \
              service, and lies outside /home, /usr and /etc"

@@ -15,10 +15,10 @@ pub(super) fn completions(shell: Shell, screen: &Screen) -> Result<()> {
     printed(screen.write(&script))
 }
 
-pub(super) fn manual(folder: &Path, screen: &Screen) -> Result<()> {
-    let failed = || Error::io(folder.display());
-    std::fs::create_dir_all(folder).map_err(failed())?;
-    clap_mangen::generate_to(command_line(), folder).map_err(failed())?;
-    let message = format!("manual pages written to {}\n", folder.display());
+pub(super) fn manual(directory: &Path, screen: &Screen) -> Result<()> {
+    let failed = || Error::io(directory.display());
+    std::fs::create_dir_all(directory).map_err(failed())?;
+    clap_mangen::generate_to(command_line(), directory).map_err(failed())?;
+    let message = format!("manual pages written to {}\n", directory.display());
     printed(screen.write(message.as_bytes()))
 }

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::node::{Admin, Client};
 use crate::output::{Ink, Screen, View, note};
 
-const CHECK: &str = "look into the node's `snapshot-dir`: the folder appears when the snapshot is complete; use another name for the next one";
+const CHECK: &str = "look into the node's `snapshot-dir`: the directory appears when the snapshot is complete; use another name for the next one";
 
 pub(super) async fn snapshot(args: &SnapshotArgs, screen: &Screen) -> Result<()> {
     let connect = &args.connect;

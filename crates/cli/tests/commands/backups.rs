@@ -18,9 +18,14 @@ pub(crate) fn through(nodes: &[TestNode]) -> Dynamokv {
 }
 
 pub(crate) fn place() -> (TempDir, String) {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("backups").to_str().unwrap().to_owned();
-    (folder, path)
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory
+        .path()
+        .join("backups")
+        .to_str()
+        .unwrap()
+        .to_owned();
+    (directory, path)
 }
 
 /// Starts a cluster of one node whose clock is ahead.
@@ -59,7 +64,7 @@ pub(crate) async fn fill(shell: &Dynamokv, keys: usize, value_bytes: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_delete_is_undone_only_by_an_overwrite() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let nodes = cluster(3).await;
     let shell = through(&nodes);
     for line in [
@@ -102,7 +107,7 @@ async fn a_wrong_delete_is_undone_only_by_an_overwrite() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let ahead = single_ahead(24).await;
     let old = Dynamokv::through([ahead.address()]);
     run(&old, "keyspace create locks --kind linearizable").await;
@@ -148,7 +153,7 @@ async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_has_expired_since_stays_gone() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "keyspace create locks --kind linearizable").await;
@@ -178,7 +183,7 @@ async fn what_has_expired_since_stays_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let mut node = single().await;
     node.stop().await;
     node.config.redis_listen = Some("127.0.0.1:0".to_owned());
@@ -212,7 +217,7 @@ async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_has_the_writes_that_are_only_hints() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let mut nodes = cluster(5).await;
     nodes[3].kill().await;
     nodes[4].kill().await;
@@ -229,7 +234,7 @@ async fn a_backup_has_the_writes_that_are_only_hints() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backup_of_the_site_that_is_left_never_passes_for_complete() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let nodes = cluster_with(2, |number, config| {
         config.zone = format!("site-{number}");
         config.replicas = 2;
@@ -279,7 +284,7 @@ async fn the_backup_of_the_site_that_is_left_never_passes_for_complete() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_commands_go_on_through_a_join() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let mut nodes = cluster(3).await;
     let shell = through(&nodes);
     fill(&shell, 2_000, 500).await;
@@ -288,15 +293,16 @@ async fn interrupted_commands_go_on_through_a_join() {
         .command(&[&create[..], &["--rate", "0.1"]].concat())
         .spawn()
         .unwrap();
-    let folders = || fs::read_dir(&place).into_iter().flatten();
-    let has_begun =
-        async || folders().any(|folder| folder.unwrap().path().join("progress-00.json").exists());
+    let directories = || fs::read_dir(&place).into_iter().flatten();
+    let has_begun = async || {
+        directories().any(|directory| directory.unwrap().path().join("progress-00.json").exists())
+    };
     eventually("a shard is complete", has_begun).await;
     grow(&mut nodes, 4).await;
     slow.kill().await.unwrap();
     let continued = shell.run(&create).await;
     assert!(
-        continued.status.success() && folders().count() == 1,
+        continued.status.success() && directories().count() == 1,
         "{continued:?}"
     );
 
@@ -336,24 +342,25 @@ async fn interrupted_commands_go_on_through_a_join() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_command_does_not_join_a_running_backup() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     fill(&shell, 2_000, 500).await;
     let slow = ["backup", "create", "--to", &place, "--rate", "0.05"];
     let mut slow = shell.command(&slow).spawn().unwrap();
-    let folders = || fs::read_dir(&place).into_iter().flatten();
-    let has_begun =
-        async || folders().any(|folder| folder.unwrap().path().join("progress-00.json").exists());
+    let directories = || fs::read_dir(&place).into_iter().flatten();
+    let has_begun = async || {
+        directories().any(|directory| directory.unwrap().path().join("progress-00.json").exists())
+    };
     eventually("a shard is complete", has_begun).await;
     let made = run(&shell, &format!("backup create --to {place}")).await;
     slow.kill().await.unwrap();
-    assert_eq!((&made["keys"], folders().count()), (&json!(2_000), 2));
+    assert_eq!((&made["keys"], directories().count()), (&json!(2_000), 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
-    let (folder, place) = place();
+    let (directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     shell.create(&["carts"]).await;
@@ -375,7 +382,7 @@ async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
         assert_eq!(run(&shell, &restore).await["backup"], whole);
     }
 
-    let file = folder.path().join("carts.csv");
+    let file = directory.path().join("carts.csv");
     run(&shell, &format!("export -k carts --to {}", file.display())).await;
     let typo = format!("export -k cartz --to {}", file.display());
     assert_eq!(fails(&shell, &typo).await.0, 3);
@@ -384,7 +391,7 @@ async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_keyspace_is_restored_with_its_settings_from_a_whole_or_a_partial_backup() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "keyspace create carts").await;
@@ -406,7 +413,7 @@ async fn a_keyspace_is_restored_with_its_settings_from_a_whole_or_a_partial_back
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_backup_writes_nothing_and_replaces_no_other() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "keyspace create default --strict").await;
@@ -437,8 +444,8 @@ async fn a_damaged_backup_writes_nothing_and_replaces_no_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
-    let (folder, place) = place();
-    let certs = folder.path().join("certs");
+    let (directory, place) = place();
+    let certs = directory.path().join("certs");
     let anywhere = Dynamokv::through(["127.0.0.1:1"]);
     let dir = certs.display();
     run(&anywhere, &format!("certs create --dir {dir}")).await;
@@ -514,10 +521,10 @@ async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_taken_on_each_node_that_is_named() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let nodes = cluster_with(2, |number, config| {
-        config.snapshot_dir = Some(folder.path().join(format!("n{number}-snapshots")));
-        let data = folder.path().join(number.to_string());
+        config.snapshot_dir = Some(directory.path().join(format!("n{number}-snapshots")));
+        let data = directory.path().join(number.to_string());
         Arc::new(LogEngine::open(&data, Family::CLUSTER, &LogOptions::default()).unwrap())
     });
     let mut nodes = nodes.await;
@@ -539,12 +546,12 @@ async fn a_snapshot_is_taken_on_each_node_that_is_named() {
     nodes[1].kill().await;
     let (code, said) = fails(&first, "snapshot e --all").await;
     assert!(code == 4 && said.contains("1 of 2 nodes"), "{said}");
-    assert!(folder.path().join("n1-snapshots/e").exists());
+    assert!(directory.path().join("n1-snapshots/e").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_say_who_has_restored_which_keyspace() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     shell.create(&["carts"]).await;
@@ -578,7 +585,7 @@ async fn events_say_who_has_restored_which_keyspace() {
 async fn a_new_export_is_private_and_a_replaced_one_keeps_its_mode() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-    let (_folder, file) = place();
+    let (_directory, file) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "put cart tea").await;

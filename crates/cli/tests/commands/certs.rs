@@ -8,8 +8,8 @@ use crate::program::{Dynamokv, exit};
 
 #[tokio::test]
 async fn certificates_are_made_by_two_commands_and_can_be_used() {
-    let folder = tempfile::tempdir().unwrap();
-    let certs = folder.path().join("certs");
+    let directory = tempfile::tempdir().unwrap();
+    let certs = directory.path().join("certs");
     let dir = certs.to_str().unwrap();
     let shell = Dynamokv::through([]);
     let first = shell.run(&["certs", "node", "n1", "--dir", dir]).await;
@@ -112,12 +112,12 @@ async fn certificates_are_made_by_two_commands_and_can_be_used() {
 
 #[tokio::test]
 async fn a_renewal_keeps_hosts_and_roles_and_a_change_of_them_is_named() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().to_str().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().to_str().unwrap();
     let shell = Dynamokv::through([]);
     let certs =
         async |line: &str, code| stderr(&shell, &format!("certs {line} --dir {dir}"), code).await;
-    let path = |name: &str| folder.path().join(format!("{name}.crt"));
+    let path = |name: &str| directory.path().join(format!("{name}.crt"));
     let terms = |name| Terms::read(&path(name)).unwrap();
     let serial = |name| CertificateInfo::read(&path(name)).unwrap().serial;
 
@@ -163,11 +163,11 @@ async fn a_renewal_keeps_owner_group_and_mode() {
     use std::fs::{self, Permissions};
     use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().to_str().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path().to_str().unwrap();
     let shell = Dynamokv::through([]);
     let certs = async |line: &str| stderr(&shell, &format!("certs {line} --dir {dir}"), 0).await;
-    let path = |name: &str| folder.path().join(name);
+    let path = |name: &str| directory.path().join(name);
     let access = |name: &str| {
         let file = fs::metadata(path(name)).unwrap();
         format!("{}:{} {:o}", file.uid(), file.gid(), file.mode())

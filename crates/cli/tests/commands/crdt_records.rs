@@ -21,7 +21,7 @@ async fn start() -> (TestNode, Dynamokv) {
 
 /// Returns the exit code, and the rejected rows.
 async fn import(shell: &Dynamokv, keyspace: &str, rows: &str) -> (i32, String) {
-    let (_folder, rejects) = place();
+    let (_directory, rejects) = place();
     let args = ["import", "-k", keyspace, "--rejects", &rejects];
     let output = shell.run_with_input(&args, rows.as_bytes()).await;
     (
@@ -32,7 +32,7 @@ async fn import(shell: &Dynamokv, keyspace: &str, rows: &str) -> (i32, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overwrite_resets_sets_and_maps_as_a_whole() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let (_node, shell) = start().await;
     shell.create(&["app"]).await;
 
@@ -67,7 +67,7 @@ async fn an_overwrite_resets_sets_and_maps_as_a_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_has_expiries_and_the_ttl_of_its_keyspace() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let (_node, shell) = start().await;
     import(&shell, "carts", CART).await;
     run(
@@ -78,8 +78,8 @@ async fn a_backup_has_expiries_and_the_ttl_of_its_keyspace() {
 
     let verified = shell.text(&["backup", "verify", "--from", &place]).await;
     assert!(verified.contains(" 2 keys"), "{verified}");
-    let folder = fs::read_dir(&place).unwrap().next().unwrap().unwrap();
-    let manifest = fs::read_to_string(folder.path().join("manifest.json")).unwrap();
+    let directory = fs::read_dir(&place).unwrap().next().unwrap().unwrap();
+    let manifest = fs::read_to_string(directory.path().join("manifest.json")).unwrap();
     assert!(manifest.contains(r#""format": 2"#));
 
     let restore = format!("backup restore --from {place} --yes --keyspaces carts");
@@ -89,10 +89,10 @@ async fn a_backup_has_expiries_and_the_ttl_of_its_keyspace() {
     assert_eq!(export(&shell, "copy").await.matches("expiry").count(), 2);
 
     // That addition has recorded the end of its key, which readers of format 2 would misread.
-    let (_later_folder, later) = crate::backups::place();
+    let (_later_directory, later) = crate::backups::place();
     run(&shell, &format!("backup create --to {later}")).await;
-    let folder = fs::read_dir(&later).unwrap().next().unwrap().unwrap();
-    let manifest = fs::read_to_string(folder.path().join("manifest.json")).unwrap();
+    let directory = fs::read_dir(&later).unwrap().next().unwrap().unwrap();
+    let manifest = fs::read_to_string(directory.path().join("manifest.json")).unwrap();
     assert!(manifest.contains(r#""format": 3"#));
 
     run(&shell, "keyspace create cache --last-writer").await;
@@ -129,7 +129,7 @@ async fn a_string_and_its_expiry_pass_through_files_and_backups() {
     let session = r#"{"key":"s","type":"expiry","value":"","expires_ms":4102444800000}
 {"key":"s","type":"counter","value_base64":"AP8=","expires_ms":null}
 "#;
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let (_node, shell) = start().await;
     import(&shell, "default", session).await;
 

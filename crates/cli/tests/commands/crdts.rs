@@ -162,7 +162,7 @@ async fn advice_for_a_key_names_its_keyspace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_was_deleted_and_added_to_is_restored_in_each_mode() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let (_node, shell) = start().await;
     shell.create(&["app"]).await;
 

@@ -15,11 +15,11 @@ async fn messages_have_no_control_characters() {
     let shell = Dynamokv::through([node.address()]);
     shell.text(&["put", HOSTILE, HOSTILE]).await;
 
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let rows = json!({"key": "k", HOSTILE: 1}).to_string();
-    fs::write(folder.path().join("rows.jsonl"), rows).unwrap();
+    fs::write(directory.path().join("rows.jsonl"), rows).unwrap();
     let settings = format!("{} = 1", json!(HOSTILE));
-    fs::write(folder.path().join("node.toml"), settings).unwrap();
+    fs::write(directory.path().join("node.toml"), settings).unwrap();
 
     for args in [
         &["import", "rows.jsonl"][..],
@@ -32,7 +32,7 @@ async fn messages_have_no_control_characters() {
     ] {
         let output = shell
             .command(args)
-            .current_dir(&folder)
+            .current_dir(&directory)
             .output()
             .await
             .unwrap();
@@ -61,12 +61,12 @@ async fn a_script_gets_a_value_unchanged() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_names_of_a_node_cannot_begin_a_line() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let forged = "a\nforged";
     let mut serve = Dynamokv::through([]).command(&["serve", "--single", "--engine=log"]);
     serve.args(["--zone", forged, "--name", forged, "--cluster", forged]);
     serve.args(["--listen=127.0.0.1:0", "--data-dir"]);
-    let node = Process::run(serve.arg(folder.path())).await;
+    let node = Process::run(serve.arg(directory.path())).await;
 
     let shell = Dynamokv::through([node.address.as_str()]);
     shell.text(&["put", "cart", "tea"]).await;

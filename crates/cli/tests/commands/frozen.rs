@@ -18,7 +18,7 @@ async fn a_frozen_first_address_stops_no_command() {
     let (_listener, first) = frozen().await;
     let nodes = cluster(3).await;
     let shell = Dynamokv::through([first.as_str(), nodes[0].address(), nodes[1].address()]);
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
 
     for args in [
         ["status"].as_slice(),
@@ -27,7 +27,12 @@ async fn a_frozen_first_address_stops_no_command() {
         &["keyspace", "create", "shop"],
         &["set-place", "n1", "--weight", "50", "--dry-run"],
         &["export"],
-        &["backup", "create", "--to", folder.path().to_str().unwrap()],
+        &[
+            "backup",
+            "create",
+            "--to",
+            directory.path().to_str().unwrap(),
+        ],
     ] {
         shell.text(&[args, &["--wait-ms", "5000"]].concat()).await;
     }
@@ -80,11 +85,16 @@ async fn export_and_backup_say_for_which_nodes_they_wait() {
     })
     .await;
     let shell = Dynamokv::through([nodes[0].address()]);
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
 
     for args in [
         ["export"].as_slice(),
-        &["backup", "create", "--to", folder.path().to_str().unwrap()],
+        &[
+            "backup",
+            "create",
+            "--to",
+            directory.path().to_str().unwrap(),
+        ],
     ] {
         let mut child = shell.command(args).spawn().unwrap();
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();

@@ -109,13 +109,14 @@ async fn a_slip_of_an_operator_is_named() {
 async fn a_denial_names_the_earlier_certificate_while_that_is_valid() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path().to_str().unwrap();
-    let certs = async |line: &str| stderr(&shell, &format!("certs {line} --dir {folder}"), 0).await;
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path().to_str().unwrap();
+    let certs =
+        async |line: &str| stderr(&shell, &format!("certs {line} --dir {directory}"), 0).await;
     certs("create").await;
     certs("renew admin").await;
 
-    let listed = shell.json(&["certs", "list", "--dir", folder]).await;
+    let listed = shell.json(&["certs", "list", "--dir", directory]).await;
     for (list, warns) in [
         ("certificates", true),
         ("previous", false),

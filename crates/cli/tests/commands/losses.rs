@@ -14,19 +14,19 @@ use crate::support::{TestNode, cluster_with, config, eventually, http, memory, s
 /// Begins each value that is going to be damaged.
 pub(crate) const DOOMED: &str = "DOOMED";
 
-pub(crate) fn open(folder: &Path) -> Arc<dyn Engine> {
-    Arc::new(LogEngine::open(folder, Family::CLUSTER, &LogOptions::default()).unwrap())
+pub(crate) fn open(directory: &Path) -> Arc<dyn Engine> {
+    Arc::new(LogEngine::open(directory, Family::CLUSTER, &LogOptions::default()).unwrap())
 }
 
-fn logs(folder: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap());
+fn logs(directory: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(directory).unwrap().map(|file| file.unwrap());
     let logs = files.filter(|file| file.file_name().to_string_lossy().starts_with("log-"));
     logs.map(|file| file.path()).collect()
 }
 
 /// Flips a bit in each doomed value.
-pub(crate) fn damage(folder: &Path) {
-    for log in logs(folder) {
+pub(crate) fn damage(directory: &Path) {
+    for log in logs(directory) {
         let mut bytes = fs::read(&log).unwrap();
         for at in 0..bytes.len() {
             if bytes[at..].starts_with(DOOMED.as_bytes()) {
@@ -38,8 +38,8 @@ pub(crate) fn damage(folder: &Path) {
 }
 
 /// Cuts the log off at the first doomed value.
-fn cut(folder: &Path) {
-    for log in logs(folder) {
+fn cut(directory: &Path) {
+    for log in logs(directory) {
         let bytes = fs::read(&log).unwrap();
         if let Some(at) = (0..bytes.len()).find(|at| bytes[*at..].starts_with(DOOMED.as_bytes())) {
             fs::write(&log, &bytes[..at]).unwrap();
@@ -48,9 +48,9 @@ fn cut(folder: &Path) {
 }
 
 /// Also deletes the index files, which have the keys.
-fn cut_without_keys(folder: &Path) {
-    cut(folder);
-    for file in fs::read_dir(folder).unwrap().map(|file| file.unwrap()) {
+fn cut_without_keys(directory: &Path) {
+    cut(directory);
+    for file in fs::read_dir(directory).unwrap().map(|file| file.unwrap()) {
         if file.file_name().to_string_lossy().starts_with("index-") {
             fs::remove_file(file.path()).unwrap();
         }
@@ -61,43 +61,43 @@ fn cut_without_keys(folder: &Path) {
 struct Patient {
     node: TestNode,
     shell: Dynamokv,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Patient {
-    fn new(node: TestNode, folder: TempDir) -> Self {
+    fn new(node: TestNode, directory: TempDir) -> Self {
         let shell = Dynamokv::through([node.address()]);
         Self {
             node,
             shell,
-            folder,
+            directory,
         }
     }
 
     async fn single() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut config = config("n1");
         config.single = true;
         config.exchange_interval_ms = 200;
         config.http_listen = Some("127.0.0.1:0".to_owned());
         config.admin_listen = Some("127.0.0.1:0".to_owned());
-        let node = TestNode::try_start(config, open(folder.path())).await;
-        Self::new(node.unwrap(), folder)
+        let node = TestNode::try_start(config, open(directory.path())).await;
+        Self::new(node.unwrap(), directory)
     }
 
     /// The first node of a cluster, and the others.
     async fn among(size: usize, replicas: usize) -> (Self, Vec<TestNode>) {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut nodes = cluster_with(size, |number, config| {
             config.replicas = replicas;
             config.exchange_interval_ms = 200;
             match number {
-                1 => open(folder.path()),
+                1 => open(directory.path()),
                 _ => memory(),
             }
         })
         .await;
-        (Self::new(nodes.remove(0), folder), nodes)
+        (Self::new(nodes.remove(0), directory), nodes)
     }
 
     async fn stop_and(&mut self, harm: fn(&Path)) {
@@ -105,11 +105,11 @@ impl Patient {
         let disk = Arc::downgrade(&self.node.disk());
         self.node.replace_disk(memory());
         eventually("the files are closed", async || disk.strong_count() == 0).await;
-        harm(self.folder.path());
+        harm(self.directory.path());
     }
 
     async fn start(&mut self) -> Result<(), Error> {
-        self.node.replace_disk(open(self.folder.path()));
+        self.node.replace_disk(open(self.directory.path()));
         let started = self.node.restart().await;
         match &started {
             Ok(()) => self.until("get absent", 3).await,
@@ -120,7 +120,7 @@ impl Patient {
 
     /// Returns the exit code and all output. `DIR` stands for the data directory.
     async fn run(&self, command: &str) -> (i32, String) {
-        let command = command.replace("DIR", self.folder.path().to_str().unwrap());
+        let command = command.replace("DIR", self.directory.path().to_str().unwrap());
         let output = self.shell.run(&Vec::from_iter(command.split(' '))).await;
         let printed = [&output.stdout[..], &output.stderr].concat();
         (exit(&output), String::from_utf8(printed).unwrap())
@@ -329,7 +329,7 @@ async fn a_member_fetches_lost_records_without_a_restart() {
         member.until(&format!("put {put} DOOMED"), 0).await;
     }
     eventually("the member has all three", async || {
-        let files = logs(member.folder.path()).into_iter();
+        let files = logs(member.directory.path()).into_iter();
         let bytes: Vec<u8> = files.flat_map(|log| fs::read(log).unwrap()).collect();
         String::from_utf8_lossy(&bytes).matches(DOOMED).count() >= 3
     })
@@ -412,23 +412,27 @@ async fn a_loss_of_node_metadata_is_accepted_and_named_keys_stay_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standalone_node_with_unknown_losses_starts_only_once_they_are_accepted() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = LogEngine::open(folder.path(), Family::RAW, &LogOptions::default()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = LogEngine::open(directory.path(), Family::RAW, &LogOptions::default()).unwrap();
     let store = RawStore::open(Arc::new(engine), RawOptions::default()).unwrap();
     for value in ["old", DOOMED] {
         store.put(&Family::DEFAULT, "a", value).unwrap();
         store.sync().unwrap();
     }
     drop(store);
-    cut_without_keys(folder.path());
+    cut_without_keys(directory.path());
     let mut config = NodeConfig::default();
     config.listen = "127.0.0.1:0".to_owned();
     config.standalone = true;
     config.engine = EngineKind::Log;
-    config.data_dir = folder.path().to_owned();
+    config.data_dir = directory.path().to_owned();
     let refused = Standalone::start(config.clone()).await;
     assert!(matches!(refused, Err(Error::WritesLost { .. })));
-    let accept = ["verify", folder.path().to_str().unwrap(), "--accept-loss"];
+    let accept = [
+        "verify",
+        directory.path().to_str().unwrap(),
+        "--accept-loss",
+    ];
     Dynamokv::through(["127.0.0.1:1"]).text(&accept).await;
     Standalone::start(config).await.unwrap().shutdown().await;
 }
@@ -453,8 +457,8 @@ async fn only_a_caller_that_may_read_a_lost_key_learns_its_name() {
             .expect(&format!("certs {issue} --dir DIR/certs"), 0, &[])
             .await;
     }
-    single.node.config.tls_cert = Some(single.folder.path().join("certs/n1.crt"));
-    single.node.replace_disk(open(single.folder.path()));
+    single.node.config.tls_cert = Some(single.directory.path().join("certs/n1.crt"));
+    single.node.replace_disk(open(single.directory.path()));
     single.node.restart().await.unwrap();
 
     let by = |caller: &str, command: &str| format!("{command} --tls-cert DIR/certs/{caller}.crt");

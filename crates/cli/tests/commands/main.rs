@@ -50,6 +50,6 @@ mod zones;
 use dynamokv_testkit as support;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_folders_of_all_releases_open() {
+async fn the_log_directories_of_all_releases_open() {
     releases::check_all("log").await;
 }

@@ -7,12 +7,12 @@ use crate::support::process::Process;
 use crate::support::{Client, eventually};
 
 /// Starts a node with 256 MiB of `RLIMIT_DATA`.
-async fn start(folder: &Path) -> (Process, Client) {
+async fn start(directory: &Path) -> (Process, Client) {
     let mut serve = limited("-d 262144");
     serve
         .args(["serve", "--single", "--engine=log", "--listen=127.0.0.1:0"])
         .args(["--gossip-interval-ms=100", "--data-dir"])
-        .arg(folder);
+        .arg(directory);
     let node = Process::run(&mut serve).await;
     let client = node.client();
     eventually("the node is ready", async || client.get("k").await.is_ok()).await;
@@ -26,8 +26,8 @@ fn key(number: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_refuses_new_keys_before_its_memory_ends_and_lives() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut node, client) = start(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (mut node, client) = start(directory.path()).await;
     let mut written = 0;
     let refused = loop {
         match client.put(&key(written), "v", &[]).await {
@@ -48,7 +48,7 @@ async fn a_node_refuses_new_keys_before_its_memory_ends_and_lives() {
     client.delete(&key(1), &context(1).await).await.unwrap();
 
     node.kill().await;
-    let (node, client) = start(folder.path()).await;
+    let (node, client) = start(directory.path()).await;
     assert_eq!(client.values(&key(0)).await, ["w"]);
     while client.put(&key(written), "v", &[]).await.is_ok() {
         written += 1;

@@ -97,7 +97,7 @@ async fn a_restore_keeps_the_names_in_a_cluster_without_zones() {
     says(&shell, create, 0, "3 zones need 6 replicas").await;
     run(&shell, "put -k k key value").await;
 
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     run(&shell, &format!("backup create --to {place} --keyspaces k")).await;
     let alone = single().await;
     let other = Dynamokv::through([alone.address()]);

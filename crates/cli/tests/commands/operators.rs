@@ -281,8 +281,10 @@ async fn shells_get_completions_and_manual_pages() {
         let script = shell.text(&["completions", name]).await;
         assert!(script.contains("set-place"), "{name}");
     }
-    let folder = tempfile::tempdir().unwrap();
-    shell.text(&["man", folder.path().to_str().unwrap()]).await;
-    let page = std::fs::read_to_string(folder.path().join("dynamokv-locate.1")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    shell
+        .text(&["man", directory.path().to_str().unwrap()])
+        .await;
+    let page = std::fs::read_to_string(directory.path().join("dynamokv-locate.1")).unwrap();
     assert!(page.contains("Shows the replicas of a key"), "{page}");
 }

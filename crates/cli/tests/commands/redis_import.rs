@@ -27,17 +27,17 @@ struct Scene {
     nodes: Vec<TestNode>,
     shell: Dynamokv,
     _server: Child,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Scene {
     async fn new(nodes: usize, redis_options: &str) -> Self {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let source_address = reserved_address();
         let server = Command::new("redis-server")
             .args(["--bind", "127.0.0.1", "--port", port_of(&source_address)])
             .args(redis_options.split_whitespace())
-            .current_dir(&folder)
+            .current_dir(&directory)
             .stdout(Stdio::null())
             .kill_on_drop(true)
             .spawn()
@@ -59,7 +59,7 @@ impl Scene {
             shell: Dynamokv::through(nodes.iter().map(TestNode::address)),
             nodes,
             _server: server,
-            folder,
+            directory,
         }
     }
 
@@ -78,7 +78,9 @@ impl Scene {
     fn command(&self, arguments: &str) -> Command {
         let arguments = arguments.replace("SOURCE", &self.source_address);
         let mut command = self.shell.command(&["-o", "json", "import"]);
-        command.args(arguments.split(' ')).current_dir(&self.folder);
+        command
+            .args(arguments.split(' '))
+            .current_dir(&self.directory);
         command.env_remove("REDISCLI_AUTH");
         command
     }
@@ -264,7 +266,7 @@ async fn keys_that_are_left_are_named() {
         assert_says(&output, "key \"fields\": a field of the hash has a TTL");
     }
 
-    let listed = fs::read_to_string(scene.folder.path().join("import.rejected.jsonl")).unwrap();
+    let listed = fs::read_to_string(scene.directory.path().join("import.rejected.jsonl")).unwrap();
     assert_eq!(listed.lines().count(), 4 + usize::from(has_field_ttls));
     assert_eq!(count(&output, "rejected"), listed.lines().count());
     scene.assert_same("HGETALL kept").await;
@@ -377,7 +379,7 @@ async fn a_password_is_used_and_never_printed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_needs_a_trusted_authority() {
     let mut scene = Scene::new(1, "--tls-auth-clients no").await;
-    let certs = scene.folder.path().join("certs");
+    let certs = scene.directory.path().join("certs");
     let dir = certs.to_str().unwrap();
     scene.shell.text(&["certs", "create", "--dir", dir]).await;
     let issue = ["certs", "node", "r", "--host", "127.0.0.1", "--dir", dir];

@@ -23,7 +23,7 @@ async fn is_restoring(shell: &Dynamokv) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_deletes_and_lowered_limits_meet_a_restore() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let nodes = cluster(3).await;
     let shell = through(&nodes);
     run_all(
@@ -76,7 +76,7 @@ async fn locks_deletes_and_lowered_limits_meet_a_restore() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_beyond_the_grace_time_is_merged_only_into_what_was_emptied() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let mut nodes = [single().await];
     let shell = through(&nodes);
     run_all(&shell, &["put k v", &format!("backup create --to {place}")]).await;
@@ -94,7 +94,7 @@ async fn a_backup_beyond_the_grace_time_is_merged_only_into_what_was_emptied() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_of_one_keyspace_keeps_denials_and_names_the_old_cluster() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let clusters = [[single().await], [single().await]];
     let [old, new] = [0, 1].map(|at| through(&clusters[at]));
     let backup = format!("backup create --to {place}");
@@ -112,7 +112,7 @@ async fn a_restore_of_one_keyspace_keeps_denials_and_names_the_old_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_that_keeps_an_outdated_session_is_incomplete() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let clusters = [cluster(3).await, cluster(3).await];
     let [old, new] = [0, 1].map(|at| through(&clusters[at]));
     let backup = format!("backup create --to {place}");
@@ -137,7 +137,7 @@ async fn a_merge_that_keeps_an_outdated_session_is_incomplete() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node_is_down() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let mut nodes = cluster(3).await;
     // Only there clients can write to a dropped name.
     from_earlier_release(&mut nodes).await;
@@ -182,7 +182,7 @@ async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unfinished_restore_is_shown_and_goes_on_with_its_own_backup() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     let create = format!("backup create --to {place}");
@@ -221,7 +221,7 @@ async fn an_unfinished_restore_is_shown_and_goes_on_with_its_own_backup() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_from_after_a_loss_names_the_earlier_one() {
     for (loss, choice) in [("clear", ""), ("drop", " --keyspaces carts")] {
-        let (_folder, place) = place();
+        let (_directory, place) = place();
         let node = single().await;
         let shell = Dynamokv::through([node.address()]);
         let create = format!("backup create --to {place}");
@@ -244,7 +244,7 @@ async fn a_backup_from_after_a_loss_names_the_earlier_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_salvage_restores_or_names_each_key() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     fill(&shell, 200, 1).await;
@@ -270,7 +270,7 @@ async fn a_salvage_restores_or_names_each_key() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn a_restore_writes_no_more_after_a_clear_or_a_takeover() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     let create = format!("backup create --to {place}");
@@ -303,7 +303,7 @@ async fn a_restore_writes_no_more_after_a_clear_or_a_takeover() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_merge_replaces_what_only_a_restore_has_written() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let nodes = [single().await, single().await];
     let old = through(&nodes[..1]);
     let new = through(&nodes[1..]);
@@ -347,7 +347,7 @@ async fn a_second_merge_replaces_what_only_a_restore_has_written() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_fill_keeps_the_deletes_of_linearizable_keys() {
-    let (_folder, place) = place();
+    let (_directory, place) = place();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     let restore = format!("backup restore --from {place} --keyspaces jobs=copy --yes");

@@ -70,9 +70,9 @@ async fn the_last_row_of_a_key_holds_wherever_the_others_are() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_the_file_or_the_cluster_refuses_can_be_imported_later() {
     let node = single().await;
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let shell = Dynamokv::through([node.address()]);
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     shell
         .text(&[
             "keyspace",
@@ -128,8 +128,8 @@ async fn rows_that_the_file_or_the_cluster_refuses_can_be_imported_later() {
 async fn several_files_read_like_one_and_each_keeps_its_own_rejected_rows() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let [first, second, rejects] = ["a.csv", "b.jsonl", "a.rejected.csv"].map(path);
     fs::write(&first, "id,v\n1,old\n2,x\n,y\n").unwrap();
     fs::write(&second, "{\"id\":1,\"v\":\"new\"}\n{\"id\":3}\n").unwrap();
@@ -194,8 +194,8 @@ async fn numbers_that_would_be_out_of_order_write_nothing_until_they_are_padded(
 async fn a_dry_run_warns_as_the_import_does_and_writes_nothing() {
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("songs.tsv");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("songs.tsv");
     fs::write(&file, "a\t\"Live\nb\t12\"\na \tx\n\ty\n").unwrap();
     let import = [
         "import",
@@ -214,7 +214,7 @@ async fn a_dry_run_warns_as_the_import_does_and_writes_nothing() {
         json!({"valid": 3, "expired": 0, "rejected": 1, "duplicates": 1})
     );
     assert_eq!(shell.text(&["export"]).await, "");
-    assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
 
     for output in [dry, shell.run(&import).await] {
         let said = String::from_utf8_lossy(&output.stderr);
@@ -267,8 +267,8 @@ async fn an_export_fits_the_name_of_its_file_or_warns() {
     let shell = Dynamokv::through([node.address()]);
     shell.create(&["copy"]).await;
 
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     shell.text(&["put", "cart", "tea"]).await;
 
     shell.text(&["export", "--to", &path("all.tsv")]).await;
@@ -306,9 +306,9 @@ async fn an_interrupted_export_leaves_only_the_earlier_file() {
         .await;
     assert!(imported.status.success(), "{imported:?}");
 
-    let folder = tempfile::tempdir().unwrap();
-    let files = || fs::read_dir(&folder).unwrap().count();
-    let file = folder.path().join("all.csv");
+    let directory = tempfile::tempdir().unwrap();
+    let files = || fs::read_dir(&directory).unwrap().count();
+    let file = directory.path().join("all.csv");
     fs::write(&file, "earlier").unwrap();
 
     for signal in ["-INT", "-TERM"] {

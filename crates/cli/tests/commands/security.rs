@@ -10,8 +10,8 @@ use crate::support::{TestNode, config, eventually, far_link, gateway_config};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_commands_secure_a_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let certs = path("certs");
     let anywhere = Dynamokv::through(["127.0.0.1:1"]);
     anywhere.text(&["certs", "create", "--dir", &certs]).await;
@@ -112,8 +112,8 @@ async fn two_commands_secure_a_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_reach_a_far_node_and_check_the_health_of_a_gateway() {
-    let folder = tempfile::tempdir().unwrap();
-    let certs = folder.path().to_str().unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let certs = directory.path().to_str().unwrap();
     let anywhere = Dynamokv::through(["127.0.0.1:1"]);
     for make in [
         "certs create",
@@ -125,10 +125,10 @@ async fn commands_reach_a_far_node_and_check_the_health_of_a_gateway() {
     }
     let mut config = config("n1");
     config.single = true;
-    config.tls_cert = Some(folder.path().join("n1.crt"));
+    config.tls_cert = Some(directory.path().join("n1.crt"));
     let node = TestNode::start(config).await;
     let mut config = gateway_config([node.address()]);
-    config.tls_cert = Some(folder.path().join("gateway.crt"));
+    config.tls_cert = Some(directory.path().join("gateway.crt"));
     let gateway = Gateway::start(config).await.unwrap();
 
     let far = far_link(node.address(), Duration::from_millis(400)).await;
@@ -142,7 +142,7 @@ async fn commands_reach_a_far_node_and_check_the_health_of_a_gateway() {
         eventually(args, async || {
             let mut command = shell.command(&args.split(' ').collect::<Vec<_>>());
             command.env_remove("DYNAMOKV_WAIT_MS");
-            command.env("DYNAMOKV_TLS_CERT", folder.path().join(certificate));
+            command.env("DYNAMOKV_TLS_CERT", directory.path().join(certificate));
             exit(&command.output().await.unwrap()) == 0
         })
         .await;
@@ -157,8 +157,8 @@ async fn a_token_is_refused_where_others_can_see_it() {
     let refused = shell.run(&["get", "cart", "--token", token]).await;
     assert_eq!(exit(&refused), 2, "{refused:?}");
 
-    let folder = tempfile::tempdir().unwrap();
-    let profile = folder.path().join("profile.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let profile = directory.path().join("profile.toml");
     let with_profile = async |text: &str, mode| {
         std::fs::write(&profile, text).unwrap();
         std::fs::set_permissions(&profile, std::fs::Permissions::from_mode(mode)).unwrap();
@@ -220,8 +220,8 @@ async fn the_check_of_settings_refuses_an_open_port() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_secret_secures_a_cluster_and_is_never_shown() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let file = path("secret");
     let anywhere = Dynamokv::through(["127.0.0.1:1"]);
     anywhere.text(&["secret", "create", &file]).await;

@@ -1,4 +1,4 @@
-//! A node as a service: its start, its folders, its replacement, and the check of its cluster.
+//! A node as a service: its start, its directories, its replacement, and the check of its cluster.
 
 use std::fs;
 use std::path::Path;
@@ -11,15 +11,18 @@ use tokio::process::Command;
 use crate::program::{Dynamokv, exit};
 use crate::support::{PATIENCE, cluster_with, eventually, memory, reserved_address};
 
-/// Returns the command that the systemd unit runs, with its folders in `root`.
+/// Returns the command that the systemd unit runs, with its directories in `root`.
 fn service(root: &Path, settings: &str) -> Command {
     fs::write(root.join("node.toml"), settings).unwrap();
-    let folders = ["dynamokv", "dynamokv-single"].map(|name| root.join(name));
+    let directories = ["dynamokv", "dynamokv-single"].map(|name| root.join(name));
 
     let mut command = Dynamokv::through([]).command(&["serve", "--config", "node.toml"]);
     command
         .args(["--listen", &reserved_address()])
-        .env("STATE_DIRECTORY", std::env::join_paths(folders).unwrap())
+        .env(
+            "STATE_DIRECTORY",
+            std::env::join_paths(directories).unwrap(),
+        )
         .current_dir(root);
     command
 }
@@ -70,19 +73,19 @@ async fn a_single_node_with_keys_does_not_become_an_empty_member() {
         assert_eq!(exit(&as_member().await), code);
     }
 
-    let folder = root.path().join("dynamokv-single");
-    fs::rename(&folder, folder.with_extension("old")).unwrap();
+    let directory = root.path().join("dynamokv-single");
+    fs::rename(&directory, directory.with_extension("old")).unwrap();
     assert_eq!(exit(&as_member().await), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_follows_its_data_into_the_configured_folder() {
+async fn a_service_follows_its_data_into_the_configured_directory() {
     for own in ["dynamokv", "dynamokv-single"] {
         let root = tempfile::tempdir().unwrap();
         let old = root.path().join(own);
         let new = root.path().join("disk");
 
-        // Each start counts itself, so a wrong folder shows as a wrong count.
+        // Each start counts itself, so a wrong directory shows as a wrong count.
         let mut starts = 0;
         let mut start = async |settings: &str, problem: Option<&str>| {
             let mut command = service(root.path(), settings);

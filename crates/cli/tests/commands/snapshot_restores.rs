@@ -1,4 +1,4 @@
-//! `restore`, `verify` and `rejoin` on folders of the engine `log`.
+//! `restore`, `verify` and `rejoin` on directories of the engine `log`.
 
 use dynamokv::NodeConfig;
 use tempfile::TempDir;
@@ -14,18 +14,18 @@ const RESTORE: &str = "restore --from DIR/monday --to DIR/restored";
 struct Scene {
     shell: Dynamokv,
     _node: TestNode,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Scene {
     async fn new(adjust: fn(&mut NodeConfig)) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut config = config("n1");
         config.single = true;
-        config.snapshot_dir = Some(folder.path().to_owned());
+        config.snapshot_dir = Some(directory.path().to_owned());
         adjust(&mut config);
 
-        let disk = open(&folder.path().join("data"));
+        let disk = open(&directory.path().join("data"));
         let node = TestNode::try_start(config, disk).await.unwrap();
         let shell = Dynamokv::through([node.address()]);
         run(&shell, &format!("put cart {DOOMED}")).await;
@@ -33,14 +33,14 @@ impl Scene {
         Self {
             shell,
             _node: node,
-            folder,
+            directory,
         }
     }
 
-    /// Returns the exit code and the error output. `DIR` stands for the folder.
+    /// Returns the exit code and the error output. `DIR` stands for the directory.
     async fn run(&self, line: &str) -> (i32, String) {
-        let folder = self.folder.path().to_str().unwrap();
-        fails(&self.shell, &line.replace("DIR", folder)).await
+        let directory = self.directory.path().to_str().unwrap();
+        fails(&self.shell, &line.replace("DIR", directory)).await
     }
 
     async fn expect(&self, line: &str, code: i32, part: &str) {
@@ -55,7 +55,7 @@ impl Scene {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_restore_of_a_damaged_snapshot_fails_and_keeps_its_copy() {
     let scene = Scene::new(|_| ()).await;
-    damage(&scene.folder.path().join("monday"));
+    damage(&scene.directory.path().join("monday"));
 
     scene.expect(RESTORE, 1, "monday is damaged").await;
     scene.expect(RESTORE, 2, "not empty").await;
@@ -88,7 +88,7 @@ async fn a_snapshot_knows_the_grace_time_of_its_node() {
     .await;
 
     eventually("the snapshot is too old", async || {
-        let _ = std::fs::remove_dir_all(scene.folder.path().join("restored"));
+        let _ = std::fs::remove_dir_all(scene.directory.path().join("restored"));
         scene.run(RESTORE).await.1.contains("older than the 5 s")
     })
     .await;
@@ -99,12 +99,12 @@ async fn a_snapshot_knows_the_grace_time_of_its_node() {
 
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread")]
-async fn new_files_belong_to_the_owner_of_the_given_folder() {
+async fn new_files_belong_to_the_owner_of_the_given_directory() {
     use std::os::unix::fs::{MetadataExt, chown};
 
     let scene = Scene::new(|_| ()).await;
-    let snapshot = scene.folder.path().join("monday");
-    let restored = scene.folder.path().join("restored");
+    let snapshot = scene.directory.path().join("monday");
+    let restored = scene.directory.path().join("restored");
     // Only root can give the snapshot away.
     let _ = chown(&snapshot, Some(4_321), Some(4_321));
     let owner = snapshot.metadata().unwrap().uid();

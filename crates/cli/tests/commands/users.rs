@@ -97,8 +97,8 @@ async fn values_come_from_arguments_files_and_pipes_unchanged() {
     assert_eq!(read.stdout, bytes);
 
     shell.create(&["docs"]).await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("value");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("value");
     std::fs::write(&file, "from a file").unwrap();
     let file = file.to_str().unwrap();
     let put = [
@@ -145,8 +145,8 @@ async fn a_missing_quorum_has_its_exit_code() {
 async fn bench_saves_compares_and_draws_results() {
     let nodes = cluster(3).await;
     let shell = shell(&nodes);
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let kept = path("kept.json");
     let page = path("page.html");
     let bench = |more: &[&str]| {

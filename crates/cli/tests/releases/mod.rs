@@ -36,9 +36,9 @@ struct Expected {
 
 /// Checks the archives of all releases for one engine.
 pub(crate) async fn check_all(engine: &str) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data");
     let suffix = format!("-{engine}.tar.gz");
-    let archives: Vec<PathBuf> = std::fs::read_dir(folder)
+    let archives: Vec<PathBuf> = std::fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.to_string_lossy().ends_with(&suffix))
@@ -128,39 +128,42 @@ async fn check_backup(data: &Data) {
 
 /// An unpacked archive.
 struct Data {
-    folder: TempDir,
+    directory: TempDir,
     expected: Expected,
 }
 
 impl Data {
     fn unpack(archive: &Path) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut tar = std::process::Command::new("tar");
-        tar.arg("-xmzf").arg(archive).current_dir(&folder);
+        tar.arg("-xmzf").arg(archive).current_dir(&directory);
         assert!(tar.status().unwrap().success());
 
-        let answers = std::fs::read(folder.path().join("answers.json")).unwrap();
+        let answers = std::fs::read(directory.path().join("answers.json")).unwrap();
         let mut expected: Expected = serde_json::from_slice(&answers).unwrap();
         if UNIX_EPOCH.elapsed().unwrap().as_secs() >= expected.expiry_s {
             for line in &expected.expiring {
                 expected.before.remove(line);
             }
         }
-        Self { folder, expected }
+        Self {
+            directory,
+            expected,
+        }
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     async fn start(&self, name: &str, flags: &[&str]) -> Node {
-        let folder = self.path(name);
+        let directory = self.path(name);
         let address = reserved_address();
         let redis_address = reserved_address();
 
         let mut serve = Dynamokv::through([address.as_str()]).command(&["serve"]);
         serve
-            .args(["--name", name, "--data-dir", &folder])
+            .args(["--name", name, "--data-dir", &directory])
             .args(["--listen", &address, "--redis-listen", &redis_address])
             .args(["--gossip-interval-ms", "100", "--timeout-ms", "20000"])
             .args(flags)

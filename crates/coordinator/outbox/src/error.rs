@@ -65,7 +65,7 @@ pub enum Error {
     #[error("cannot use {}: {cause}; remove the cause and try again", path.display())]
     #[non_exhaustive]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The error of the operating system.
         cause: io::Error,
@@ -78,11 +78,11 @@ pub enum Error {
         /// The file.
         path: PathBuf,
     },
-    /// Another store has the folder open. Close that one, or use another folder.
-    #[error("{} is open in another store; close that one, or use another folder", path.display())]
+    /// Another store has the directory open. Close that one, or use another directory.
+    #[error("{} is open in another store; close that one, or use another directory", path.display())]
     #[non_exhaustive]
     InUse {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
     /// Bytes that were durable have changed. Restore the file, or cut it at `offset`: that gives up

@@ -79,9 +79,9 @@ async fn format_1_is_pinned() {
 
 #[tokio::test]
 async fn values_of_a_missing_file_can_be_written_again() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let open_log = || {
-        let engine = LogEngine::open(folder.path(), FAMILIES, &LogOptions::default());
+        let engine = LogEngine::open(directory.path(), FAMILIES, &LogOptions::default());
         Arc::new(engine.unwrap())
     };
 
@@ -92,11 +92,11 @@ async fn values_of_a_missing_file_can_be_written_again() {
         .merge(vec![(1, (0..30_000).collect())])
         .await
         .unwrap();
-    engine.checkpoint(&folder.path().join("copy")).unwrap();
+    engine.checkpoint(&directory.path().join("copy")).unwrap();
     values.save_ring(vec![1]).await.unwrap();
     drop((values, engine));
 
-    let files = folder
+    let files = directory
         .path()
         .read_dir()
         .unwrap()

@@ -23,7 +23,8 @@ pub enum Error {
     /// This node is out of its cluster. It can join again only on an empty engine.
     #[error("{}; it can join again only on an empty disk", describe(*.0))]
     Departed(Departure),
-    /// The engine has the data of a cluster with this other name. Correct the name, or the folder.
+    /// The engine has the data of a cluster with this other name. Correct the name, or the
+    /// directory.
     #[error("cluster: the stored data belongs to the cluster {0:?}")]
     OtherCluster(String),
     /// A node that may create the cluster has no seed to ask first. Give it one.

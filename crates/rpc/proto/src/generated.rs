@@ -2493,7 +2493,7 @@ pub struct LeaveResponse {}
 /// A snapshot to write.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotRequest {
-    /// Name of the folder to create in the node's `snapshot-dir`: 1 to 64 characters of a-z, 0-9, `_`
+    /// Name of the directory to create in the node's `snapshot-dir`: 1 to 64 characters of a-z, 0-9, `_`
     /// and `-`. It must not exist.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,

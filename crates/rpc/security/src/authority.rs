@@ -32,57 +32,57 @@ pub struct Issued {
     pub key: PathBuf,
 }
 
-/// An authority whose certificate `ca.crt` and key `ca.key` are in a folder.
+/// An authority whose certificate `ca.crt` and key `ca.key` are in a directory.
 pub struct Authority {
-    folder: PathBuf,
+    directory: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// Creates an authority in a folder, which is created if it is missing.
+    /// Creates an authority in a directory, which is created if it is missing.
     ///
     /// # Errors
-    /// [`Error::File`] if the folder has an authority already, or cannot be written.
-    pub fn create(folder: &Path, lifetime: Lifetime) -> Result<Self> {
-        let certificate = folder.join(AUTHORITY);
-        let key = folder.join(KEY);
+    /// [`Error::File`] if the directory has an authority already, or cannot be written.
+    pub fn create(directory: &Path, lifetime: Lifetime) -> Result<Self> {
+        let certificate = directory.join(AUTHORITY);
+        let key = directory.join(KEY);
         for path in [&certificate, &key] {
             if path.exists() {
                 let exists = std::io::Error::from(std::io::ErrorKind::AlreadyExists);
                 return Err(Error::file(path, &exists));
             }
         }
-        let created = fs::create_dir_all(folder).and_then(|()| sync_name(folder));
-        created.map_err(|reason| Error::file(folder, &reason))?;
+        let created = fs::create_dir_all(directory).and_then(|()| sync_name(directory));
+        created.map_err(|reason| Error::file(directory, &reason))?;
         let pair = new_key(&key)?;
         let params = dated(authority_params(), lifetime);
         let signed = params.self_signed(&pair);
         let signed = signed.map_err(|error| Error::certificate(&certificate, error))?;
         write(&key, &pair.serialize_pem(), OWNER_ONLY)?;
         write(&certificate, &signed.pem(), READABLE)?;
-        Self::open(folder)
+        Self::open(directory)
     }
 
-    /// Opens the authority in a folder.
+    /// Opens the authority in a directory.
     ///
     /// # Errors
     /// [`Error::File`] if there is none, or [`Error::Certificate`] if its key is invalid.
-    pub fn open(folder: &Path) -> Result<Self> {
-        let path = folder.join(KEY);
+    pub fn open(directory: &Path) -> Result<Self> {
+        let path = directory.join(KEY);
         let key = read_key(&path)?;
         let key = KeyPair::from_pem(&key).map_err(|error| Error::certificate(&path, error))?;
         Ok(Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             issuer: Issuer::new(authority_params(), key),
         })
     }
 
-    /// Issues a certificate for an identity, as `NAME.crt` and `NAME.key` in the folder of the
+    /// Issues a certificate for an identity, as `NAME.crt` and `NAME.key` in the directory of the
     /// authority. Older files of that name are replaced. Other programs check `hosts`: the names
     /// and addresses of a server.
     ///
     /// # Errors
-    /// [`Error::Text`] for an invalid host, or [`Error::File`] if the folder cannot be written.
+    /// [`Error::Text`] for an invalid host, or [`Error::File`] if the directory cannot be written.
     pub fn issue(
         &self,
         identity: &Identity,
@@ -90,10 +90,10 @@ impl Authority {
         lifetime: Lifetime,
     ) -> Result<Issued> {
         let name = identity.name();
-        let file = |ending| self.folder.join(format!("{name}.{ending}"));
+        let file = |ending| self.directory.join(format!("{name}.{ending}"));
         let certificate = file("crt");
         let key = file("key");
-        if certificate == self.folder.join(AUTHORITY) {
+        if certificate == self.directory.join(AUTHORITY) {
             return Err(Error::text(name, "the certificate authority has this name"));
         }
 
@@ -111,7 +111,7 @@ impl Authority {
 impl std::fmt::Debug for Authority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Authority")
-            .field("folder", &self.folder)
+            .field("directory", &self.directory)
             .finish_non_exhaustive()
     }
 }

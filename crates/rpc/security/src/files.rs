@@ -25,7 +25,7 @@ impl Files {
     }
 
     /// The files of a party with a certificate. By default, the key has the name of the certificate
-    /// with the ending `.key`, and the authorities are in `ca.crt` in the same folder.
+    /// with the ending `.key`, and the authorities are in `ca.crt` in the same directory.
     pub fn with_certificate(
         certificate: impl Into<PathBuf>,
         key: Option<PathBuf>,
@@ -119,5 +119,5 @@ pub(crate) fn read_key(path: &Path) -> Result<String> {
     Ok(pem)
 }
 
-/// The name of the file with the authorities, in the folder of a certificate.
+/// The name of the file with the authorities, in the directory of a certificate.
 pub(crate) const AUTHORITY: &str = "ca.crt";

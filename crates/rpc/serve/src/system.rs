@@ -157,7 +157,7 @@ fn status(process: &Path) -> Option<Status> {
     Status::from_file(process.join("status")).ok()
 }
 
-/// The folder of a control group.
+/// The directory of a control group.
 #[derive(Debug)]
 enum Group {
     V1(PathBuf),
@@ -170,8 +170,8 @@ const NO_LIMIT: u64 = 1 << 60;
 impl Group {
     /// Counts all processes of the group, and files in memory (tmpfs), but no page cache.
     fn read(&self) -> Option<Reading> {
-        let (Self::V1(folder) | Self::V2(folder)) = self;
-        let read = |name| fs::read_to_string(folder.join(name)).ok();
+        let (Self::V1(directory) | Self::V2(directory)) = self;
+        let read = |name| fs::read_to_string(directory.join(name)).ok();
         let limit_in = |name| number(&read(name)?, "");
         let (limit, fields): (_, &[&str]) = match self {
             // This one includes ancestors that a container cannot see.
@@ -215,10 +215,10 @@ fn groups(process: &Path) -> Option<Vec<Group>> {
         })?;
 
         let below = Path::new(&membership.pathname).strip_prefix(&mount.root);
-        let folders = below.ok()?.ancestors();
-        let folders = folders.map(|below| mount.mount_point.join(below));
+        let directories = below.ok()?.ancestors();
+        let directories = directories.map(|below| mount.mount_point.join(below));
         let group = if is_v1 { Group::V1 } else { Group::V2 };
-        Some(folders.map(group).collect::<Vec<_>>())
+        Some(directories.map(group).collect::<Vec<_>>())
     };
     Some(mounts.iter().filter_map(of_mount).flatten().collect())
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use dynamokv_serve::system::System;
 
-fn write(folder: &Path, name: &str, text: &str) {
-    let path = folder.join(name);
+fn write(directory: &Path, name: &str, text: &str) {
+    let path = directory.join(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, text).unwrap();
 }
@@ -19,9 +19,9 @@ fn limits(process: &Path) -> Vec<(u64, u64)> {
 
 #[test]
 fn a_control_group_counts_with_its_ancestors_and_without_the_page_cache() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = folder.path();
-    let shown = folder.path().display();
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    let shown = directory.path().display();
     assert_eq!(limits(at), []);
     write(at, "cgroup", "0::/pod/node\n");
     let mount = format!("30 25 0:26 / {shown}/v2 rw shared:4 - cgroup2 cgroup2 rw\n");
@@ -46,8 +46,8 @@ fn a_control_group_counts_with_its_ancestors_and_without_the_page_cache() {
 
 #[test]
 fn limits_of_a_control_group_count_when_they_are_set_after_the_start() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = folder.path();
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
     let mount = format!("30 25 0:26 / {}/v2 rw - cgroup2 cgroup2 rw\n", at.display());
     write(at, "mountinfo", &mount);
     write(at, "cgroup", "0::/\n");
@@ -68,8 +68,8 @@ fn limits_of_a_control_group_count_when_they_are_set_after_the_start() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_limit_of_data_counts_what_is_mapped() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = folder.path();
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
     // The later of two lines counts.
     let amend = |name, line: &str| {
         let real = fs::read_to_string(Path::new("/proc/self").join(name)).unwrap();

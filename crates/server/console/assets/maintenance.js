@@ -26,7 +26,7 @@ function workerRow({ name, state, done, total, unit, errors, last_error, last_er
 
 /** @param {Cluster} cluster */
 function backup({ backup, now_ms }) {
-  if (!backup) return empty(commands("The whole cluster has no backup yet. `dynamokv backup create --to FOLDER` makes one."));
+  if (!backup) return empty(commands("The whole cluster has no backup yet. `dynamokv backup create --to DIRECTORY` makes one."));
   return h("p", {}, h("code", {}, backup.name), ` began ${span(now_ms - backup.began_ms)} ago, at ${time(backup.began_ms)}.`);
 }
 

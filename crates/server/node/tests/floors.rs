@@ -18,9 +18,13 @@ fn a_module_imports_only_from_lower_floors() {
 
     let mut wrong = upward_imports(&src, "crate::", &lib);
     for part in parts.keys() {
-        let folder = src.join(part);
-        let list = fs::read_to_string(folder.join("mod.rs")).unwrap_or_default();
-        wrong.extend(upward_imports(&folder, &format!("crate::{part}::"), &list));
+        let directory = src.join(part);
+        let list = fs::read_to_string(directory.join("mod.rs")).unwrap_or_default();
+        wrong.extend(upward_imports(
+            &directory,
+            &format!("crate::{part}::"),
+            &list,
+        ));
     }
     assert_eq!(wrong, [""; 0], "move what is needed to a lower floor");
 }
@@ -32,15 +36,16 @@ fn imports_are_found_in_paths_and_groups_but_not_in_comments() {
     assert_eq!(imports(code, "crate::g::"), ["H"]);
 }
 
-/// Checks the modules of `folder`, whose paths begin with `prefix`, against the floors in `list`.
-fn upward_imports(folder: &Path, prefix: &str, list: &str) -> Vec<String> {
+/// Checks the modules of `directory`, whose paths begin with `prefix`, against the floors in
+/// `list`.
+fn upward_imports(directory: &Path, prefix: &str, list: &str) -> Vec<String> {
     let floors = floors(list);
     let exported = exported(list);
     let mut wrong = Vec::new();
 
     for (module, floor) in &floors {
-        let mut sources = files(&folder.join(module));
-        sources.extend(files(&folder.join(format!("{module}.rs"))));
+        let mut sources = files(&directory.join(module));
+        sources.extend(files(&directory.join(format!("{module}.rs"))));
         assert!(!sources.is_empty(), "{module} has no file");
 
         for file in sources {

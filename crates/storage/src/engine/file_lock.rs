@@ -1,8 +1,8 @@
-//! A lock that keeps other processes out of a folder.
+//! A lock that keeps other processes out of a directory.
 
 use std::fs::{File, TryLockError};
 
-/// An exclusive lock on a file or folder, until this is dropped.
+/// An exclusive lock on a file or directory, until this is dropped.
 #[derive(Debug)]
 pub(super) struct FileLock(File);
 

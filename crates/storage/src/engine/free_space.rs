@@ -159,8 +159,8 @@ impl FreeSpaceGuard {
     }
 }
 
-/// Bytes on the disk of a folder that this process can use. A file system without a size, such as
-/// ramfs, reports zeros.
+/// Bytes on the disk of a directory that this process can use. A file system without a size, such
+/// as ramfs, reports zeros.
 #[cfg(unix)]
 pub(super) fn free_bytes(path: &Path) -> Option<u64> {
     let disk = rustix::fs::statvfs(path).ok()?;

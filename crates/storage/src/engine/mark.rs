@@ -1,7 +1,7 @@
 //! Content of the file `SYNCED`, in which an engine notes how far its log was synced: a number and
 //! its checksum. It is within one sector, so a crash leaves the old or the new content.
 
-/// Name of the file in the engine's folder. RocksDB and earlier releases of the log ignore it.
+/// Name of the file in the engine's directory. RocksDB and earlier releases of the log ignore it.
 pub(super) const FILE: &str = "SYNCED";
 
 pub(super) const BYTES: usize = 12;

@@ -6,11 +6,11 @@ mod backwards;
 mod batch;
 mod claim;
 mod cow;
+mod directory;
 mod draft;
 mod family;
 mod fault;
 mod file_lock;
-mod folder;
 mod free_space;
 pub mod log;
 mod loss;
@@ -36,10 +36,10 @@ use bytes::Bytes;
 
 pub use batch::{Batch, Op};
 pub use claim::Claim;
+pub use directory::{DirectoryKind, open_directory, open_directory_read_only};
 pub use draft::Draft;
 pub use family::Family;
 pub use fault::{Failing, FaultEngine, FaultPoint};
-pub use folder::{FolderKind, open_folder, open_folder_read_only};
 pub use log::{LogEngine, LogOptions};
 pub use loss::Loss;
 pub use memory::MemoryEngine;
@@ -204,13 +204,13 @@ pub trait Engine: Send + Sync + 'static {
         }
     }
 
-    /// Writes a consistent copy of the running engine into the new folder `path`, whose parent must
-    /// exist.
+    /// Writes a consistent copy of the running engine into the new directory `path`, whose parent
+    /// must exist.
     ///
     /// The copy has every batch whose write returned before this call, and a prefix of later ones.
-    /// It is durable when the call returns, and can be opened like any folder of this engine. Reads
-    /// and writes continue. Blocks for a flush; O(files) within one file system, O(data) across
-    /// two.
+    /// It is durable when the call returns, and can be opened like any directory of this engine.
+    /// Reads and writes continue. Blocks for a flush; O(files) within one file system, O(data)
+    /// across two.
     ///
     /// # Errors
     /// [`Error::CheckpointExists`], [`Error::CheckpointUnsupported`] or [`Error::Checkpoint`]: no

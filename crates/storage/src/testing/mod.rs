@@ -19,7 +19,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod dice;
-mod folder_suite;
+mod directory_suite;
 mod kill;
 mod model;
 mod promise;
@@ -33,7 +33,7 @@ mod tests;
 use std::time::Duration;
 
 pub use dice::Dice;
-pub use folder_suite::folder_suite;
+pub use directory_suite::directory_suite;
 pub use model::engine_model;
 pub use sim_disk::SimDisk;
 pub use suite::engine_suite;
@@ -46,7 +46,7 @@ pub const FAMILIES: [Family; 3] = [Family::DEFAULT, Family::META, Family::OBJECT
 /// The time after which an opening counts as waiting for the lock of the previous engine.
 const LOCK_WAIT: Duration = Duration::from_secs(10);
 
-/// Storage that outlives engines: a folder, or memory.
+/// Storage that outlives engines: a directory, or memory.
 pub trait Disk {
     /// Opens an engine with [`FAMILIES`]. The previous one was dropped, except in the default of
     /// [`kill_and_open`](Disk::kill_and_open).

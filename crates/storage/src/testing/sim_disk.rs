@@ -11,8 +11,8 @@ use parking_lot::{Mutex, MutexGuard};
 use super::dice::Dice;
 use crate::engine::log::{Files, LogFile};
 
-/// A folder on a simulated disk, for a [`LogEngine`](crate::LogEngine). Clones are handles of one
-/// disk.
+/// A directory on a simulated disk, for a [`LogEngine`](crate::LogEngine). Clones are handles of
+/// one disk.
 ///
 /// Unsynced writes survive the end of the process. A power loss keeps or loses each unsynced sector
 /// and each unsynced change of a name, in any combination. The seed and the calls determine all
@@ -187,7 +187,7 @@ impl SimDisk {
     }
 
     /// Limits the number of open files. At the limit, the calls that need a descriptor fail with
-    /// `EMFILE`: creating and opening a file, and listing and syncing the folder.
+    /// `EMFILE`: creating and opening a file, and listing and syncing the directory.
     pub fn set_open_files_max(&self, files: usize) {
         self.0.lock().open_files_max = files;
     }

@@ -72,7 +72,9 @@ impl Copies {
         self.world.host(place, |host| {
             // As on a real node, only the engine `memory` replaces its former self by default.
             host.replace_volume(vec![NAME.to_owned()]);
-            host.config.replace.take_if(|_| self.settings.has_folders);
+            host.config
+                .replace
+                .take_if(|_| self.settings.has_directories);
             host.resolver = Some(name::resolver(&self.name, place));
 
             let config = &mut host.config;

@@ -33,14 +33,14 @@ impl Events<'_> {
         for _ in 0..EVENTS {
             match self.dice.below(8) {
                 0 | 1 => self.roll().await?,
-                2 if self.copies.settings.has_folders => self.move_folder().await?,
+                2 if self.copies.settings.has_directories => self.move_directory().await?,
                 2 | 3 => self.scale().await?,
                 _ => self.cut().await?,
             }
             self.recover().await?;
         }
 
-        match self.copies.settings.has_folders {
+        match self.copies.settings.has_directories {
             true => Ok(()),
             false => self.lose_two().await,
         }
@@ -162,9 +162,9 @@ impl Events<'_> {
         Ok(())
     }
 
-    /// Starts a copy on its folder at a new address, before or after its removal.
-    async fn move_folder(&mut self) -> Kept {
-        self.begin("a folder moves");
+    /// Starts a copy on its directory at a new address, before or after its removal.
+    async fn move_directory(&mut self) -> Kept {
+        self.begin("a directory moves");
         for place in self.some(1) {
             self.copies.permit_removal([place]);
             self.copies.stop(place);

@@ -32,19 +32,19 @@ struct Settings {
     expect: usize,
     remove_after: Duration,
     /// Whether a copy can start again with its data.
-    has_folders: bool,
+    has_directories: bool,
     without_majority: bool,
     has_linearizable: bool,
 }
 
 impl Settings {
     fn draw(dice: &mut Dice) -> Self {
-        let has_folders = dice.chance(400);
+        let has_directories = dice.chance(400);
         Self {
             expect: if dice.chance(200) { 1 } else { 3 },
             remove_after: Duration::from_secs(dice.within(3, 15)),
-            has_folders,
-            without_majority: !has_folders && dice.chance(400),
+            has_directories,
+            without_majority: !has_directories && dice.chance(400),
             has_linearizable: dice.chance(500),
         }
     }

@@ -14,7 +14,7 @@ macro_rules! check {
 
 mod aborts;
 mod carts;
-mod copied_folders;
+mod copied_directories;
 mod dead_ends;
 mod fifty_nodes;
 mod frozen_node;

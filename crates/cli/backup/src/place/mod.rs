@@ -1,6 +1,6 @@
-//! Where backups are kept: a folder, or a path in a bucket.
+//! Where backups are kept: a directory, or a path in a bucket.
 
-mod folder;
+mod directory;
 #[cfg(feature = "s3")]
 mod s3;
 
@@ -9,33 +9,33 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use self::folder::Folder;
+use self::directory::Directory;
 use crate::{Error, Result};
 
-/// A folder of files that are written and read as a whole. Cheap to clone.
+/// A directory of files that are written and read as a whole. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Place(Kind);
 
 #[derive(Debug, Clone)]
 enum Kind {
-    Folder(Folder),
+    Directory(Directory),
     #[cfg(feature = "s3")]
     S3(s3::Path),
 }
 
-/// What a place has, without what its folders have.
+/// What a place has, without what its directories have.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     /// With their sizes.
     pub(crate) files: BTreeMap<String, u64>,
-    pub(crate) folders: BTreeSet<String>,
+    pub(crate) directories: BTreeSet<String>,
 }
 
 /// Evaluates an expression for the store of either kind.
 macro_rules! with_store {
     ($place:expr, $store:ident => $work:expr) => {
         match &$place.0 {
-            Kind::Folder($store) => $work,
+            Kind::Directory($store) => $work,
             #[cfg(feature = "s3")]
             Kind::S3($store) => $work,
         }
@@ -43,26 +43,26 @@ macro_rules! with_store {
 }
 
 impl Place {
-    /// Opens a folder, which need not exist, or `s3://BUCKET/PATH` with the `AWS_` variables of the
-    /// environment. Reads nothing yet.
+    /// Opens a directory, which need not exist, or `s3://BUCKET/PATH` with the `AWS_` variables of
+    /// the environment. Reads nothing yet.
     ///
     /// # Errors
     /// [`Error::Place`]
     pub fn open(text: &str) -> Result<Self> {
         let kind = match text.split_once("://") {
-            None if text.is_empty() => Err("name a folder, or s3://BUCKET/PATH".to_owned()),
+            None if text.is_empty() => Err("name a directory, or s3://BUCKET/PATH".to_owned()),
             None if text.to_ascii_lowercase().starts_with("s3:") => {
                 Err("a bucket is named as s3://BUCKET/PATH".to_owned())
             }
             None if text.starts_with('~') => {
                 Err("the shell has not replaced `~`; name the whole path".to_owned())
             }
-            None => Ok(Kind::Folder(Folder::new(text))),
+            None => Ok(Kind::Directory(Directory::new(text))),
             #[cfg(feature = "s3")]
             Some(("s3", path)) => s3::Path::open(path).map(Kind::S3),
             #[cfg(not(feature = "s3"))]
             Some(("s3", _)) => Err("this program was built without the feature `s3`".to_owned()),
-            Some(_) => Err("only folders and s3://BUCKET/PATH are supported".to_owned()),
+            Some(_) => Err("only directories and s3://BUCKET/PATH are supported".to_owned()),
         };
         kind.map(Self).map_err(|reason| Error::Place {
             place: text.to_owned(),
@@ -71,11 +71,11 @@ impl Place {
     }
 
     /// Calls `report` with a line for the operator, at most every 20 s, while this place or a clone
-    /// waits for an S3 server that fails or hangs. A folder never calls it.
+    /// waits for an S3 server that fails or hangs. A directory never calls it.
     #[must_use]
     pub fn on_wait(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
         match &self.0 {
-            Kind::Folder(_) => drop(report),
+            Kind::Directory(_) => drop(report),
             #[cfg(feature = "s3")]
             Kind::S3(path) => path.on_wait(report),
         }
@@ -84,7 +84,7 @@ impl Place {
 
     pub(crate) fn child(&self, name: &str) -> Self {
         match &self.0 {
-            Kind::Folder(folder) => Self(Kind::Folder(folder.child(name))),
+            Kind::Directory(directory) => Self(Kind::Directory(directory.child(name))),
             #[cfg(feature = "s3")]
             Kind::S3(path) => Self(Kind::S3(path.child(name))),
         }
@@ -93,7 +93,9 @@ impl Place {
     /// Returns the place above, and the name of this one there.
     pub(crate) fn parent(&self) -> Option<(Self, String)> {
         let (kind, name) = match &self.0 {
-            Kind::Folder(folder) => folder.parent().map(|(up, name)| (Kind::Folder(up), name)),
+            Kind::Directory(directory) => directory
+                .parent()
+                .map(|(up, name)| (Kind::Directory(up), name)),
             #[cfg(feature = "s3")]
             Kind::S3(path) => path.parent().map(|(up, name)| (Kind::S3(up), name)),
         }?;
@@ -112,7 +114,7 @@ impl Place {
         with_store!(file, store => store.put(bytes).await).map_err(|reason| file.failed(reason))
     }
 
-    /// Deletes files if they exist, and then this folder if it is empty.
+    /// Deletes files if they exist, and then this directory if it is empty.
     pub(crate) async fn delete(&self, names: Vec<String>) -> Result<()> {
         with_store!(self, store => store.delete(names).await).map_err(|reason| self.failed(reason))
     }

@@ -13,7 +13,7 @@ const SALVAGE: &str = "add --salvage to restore what it has";
 
 pub(super) struct Chosen {
     pub(super) backup: Backup,
-    /// The name of its folder.
+    /// The name of its directory.
     pub(super) name: String,
     /// What it is known to lack.
     pub(super) gaps: Vec<String>,

@@ -57,7 +57,7 @@ pub struct RestoreOptions {
 pub struct Restore {
     options: RestoreOptions,
     backup: Backup,
-    /// The name of the backup's folder.
+    /// The name of the backup's directory.
     name: String,
     targets: Targets,
     additions: Additions,

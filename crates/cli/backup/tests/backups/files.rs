@@ -48,19 +48,19 @@ fn change(cluster: &mut Cluster, rng: &mut Rng, count: usize) {
 }
 
 /// Each file is synced, which takes no time in memory.
-pub(crate) fn new_folder() -> TempDir {
-    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-    folder.unwrap()
+pub(crate) fn new_directory() -> TempDir {
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    directory.unwrap()
 }
 
-pub(crate) async fn open(folder: &Path) -> Repository {
-    let place = Place::open(folder.to_str().unwrap()).unwrap();
+pub(crate) async fn open(directory: &Path) -> Repository {
+    let place = Place::open(directory.to_str().unwrap()).unwrap();
     Repository::open(place).await.unwrap().0
 }
 
 /// Begins a backup at this second, with the base of that name.
-async fn begin(folder: &Path, second: u64, base: Option<&str>) -> Draft {
-    let repository = open(folder).await;
+async fn begin(directory: &Path, second: u64, base: Option<&str>) -> Draft {
+    let repository = open(directory).await;
     let mut plan = Manifest::default();
     plan.began_ms = second * 1_000;
     let base = base.map(|name| repository.choose(Some(name)).unwrap());
@@ -100,14 +100,14 @@ async fn copy(draft: &Draft, cluster: &Cluster, mut pages: usize) -> Option<[Sha
     shards.try_into().ok()
 }
 
-async fn back_up(folder: &Path, cluster: &Cluster, second: u64, base: Option<&str>) -> Manifest {
-    let draft = begin(folder, second, base).await;
+async fn back_up(directory: &Path, cluster: &Cluster, second: u64, base: Option<&str>) -> Manifest {
+    let draft = begin(directory, second, base).await;
     let shards = copy(&draft, cluster, usize::MAX).await.unwrap();
     draft.finish(shards, second * 1_000 + 1).await.unwrap()
 }
 
-async fn restored(folder: &Path, name: Option<&str>) -> Result<Vec<Record>, Error> {
-    let backup = open(folder).await.choose(name)?;
+async fn restored(directory: &Path, name: Option<&str>) -> Result<Vec<Record>, Error> {
+    let backup = open(directory).await.choose(name)?;
     let mut all = Vec::new();
     backup.verify(|_| ()).await?;
     for shard in 0..SHARDS {
@@ -123,8 +123,8 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Error> {
     Ok(cluster.values().cloned().collect())
 }
 
-pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).unwrap();
+pub(crate) fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).unwrap();
     let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     paths
@@ -133,21 +133,27 @@ pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
 #[tokio::test]
 async fn each_backup_has_its_cluster_however_it_was_interrupted() {
     for seed in 0..by_tier(1, 4) {
-        let folder = new_folder();
+        let directory = new_directory();
         let mut rng = Rng::with_seed(seed);
-        let folder = folder.path();
+        let directory = directory.path();
         let mut cluster = Cluster::new();
         let mut made = Vec::new();
         for second in 1..4 {
             let count = rng.usize(..300);
             change(&mut cluster, &mut rng, count);
             let base = made.first().map(|(name, _): &(String, _)| name.as_str());
-            let mut draft = begin(folder, second, base).await;
+            let mut draft = begin(directory, second, base).await;
             let name = draft.plan().name.clone();
             let shards = loop {
                 match copy(&draft, &cluster, rng.usize(..20)).await {
                     Some(shards) => break shards,
-                    None => draft = open(folder).await.resume(&name, rng.u32(..)).await.unwrap(),
+                    None => {
+                        draft = open(directory)
+                            .await
+                            .resume(&name, rng.u32(..))
+                            .await
+                            .unwrap()
+                    }
                 }
             };
             let manifest = draft.finish(shards, 1).await.unwrap();
@@ -156,20 +162,24 @@ async fn each_backup_has_its_cluster_however_it_was_interrupted() {
             made.push((name, records(&cluster)));
         }
         for (name, records) in made {
-            assert_eq!(restored(folder, Some(&name)).await, records, "seed {seed}");
+            assert_eq!(
+                restored(directory, Some(&name)).await,
+                records,
+                "seed {seed}"
+            );
         }
     }
 }
 
 #[tokio::test]
 async fn two_commands_that_continue_one_backup_leave_the_first_whole() {
-    let folder = new_folder();
+    let directory = new_directory();
     let mut rng = Rng::with_seed(1);
-    let folder = folder.path();
+    let directory = directory.path();
     let mut cluster = Cluster::new();
     change(&mut cluster, &mut rng, 200);
-    let first = begin(folder, 1, None).await;
-    let second = open(folder)
+    let first = begin(directory, 1, None).await;
+    let second = open(directory)
         .await
         .resume(&first.plan().name, 7)
         .await
@@ -180,17 +190,17 @@ async fn two_commands_that_continue_one_backup_leave_the_first_whole() {
     let others = copy(&second, &cluster, usize::MAX).await;
     let manifest = first.finish(shards.unwrap(), 1).await;
     assert_eq!(second.finish(others.unwrap(), 2).await, manifest);
-    assert_eq!(restored(folder, None).await, expected);
+    assert_eq!(restored(directory, None).await, expected);
 }
 
 #[tokio::test]
 async fn an_unchanged_cluster_needs_no_file() {
-    let folder = new_folder();
+    let directory = new_directory();
     let mut cluster = Cluster::new();
     change(&mut cluster, &mut Rng::with_seed(1), 200);
-    let full = back_up(folder.path(), &cluster, 1, None).await;
-    let later = back_up(folder.path(), &cluster, 2, Some(&full.name)).await;
-    let later = folder.path().join(later.name);
+    let full = back_up(directory.path(), &cluster, 1, None).await;
+    let later = back_up(directory.path(), &cluster, 2, Some(&full.name)).await;
+    let later = directory.path().join(later.name);
     assert_eq!(
         files(&later),
         ["manifest.json", "manifest.json.zst"].map(|name| later.join(name))
@@ -199,15 +209,15 @@ async fn an_unchanged_cluster_needs_no_file() {
 
 #[tokio::test]
 async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
-    let folder = new_folder();
+    let directory = new_directory();
     let mut rng = Rng::with_seed(2);
-    let folder = folder.path();
+    let directory = directory.path();
     let mut cluster = Cluster::new();
     change(&mut cluster, &mut rng, 6);
-    let full = back_up(folder, &cluster, 1, None).await;
+    let full = back_up(directory, &cluster, 1, None).await;
     change(&mut cluster, &mut rng, 4);
-    back_up(folder, &cluster, 2, Some(&full.name)).await;
-    let all: Vec<PathBuf> = files(folder)
+    back_up(directory, &cluster, 2, Some(&full.name)).await;
+    let all: Vec<PathBuf> = files(directory)
         .iter()
         .flat_map(|backup| files(backup))
         .filter(|path| !path.ends_with("manifest.json.zst"))
@@ -232,7 +242,7 @@ async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
                 Some(bytes) => fs::write(path, bytes).unwrap(),
                 None => fs::remove_file(path).unwrap(),
             }
-            let error = restored(folder, None).await.unwrap_err().to_string();
+            let error = restored(directory, None).await.unwrap_err().to_string();
             assert!(
                 error.starts_with(path.to_str().unwrap()),
                 "{path:?}: {error}"
@@ -240,24 +250,24 @@ async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
             fs::write(path, &intact).unwrap();
         }
     }
-    assert_eq!(restored(folder, None).await, records(&cluster));
+    assert_eq!(restored(directory, None).await, records(&cluster));
 
-    let manifest = folder.join(&full.name).join("manifest.json");
+    let manifest = directory.join(&full.name).join("manifest.json");
     let later = fs::read_to_string(&manifest)
         .unwrap()
         .replace("\"format\": 1", "\"format\": 4");
     fs::write(&manifest, later).unwrap();
-    let error = restored(folder, None).await.unwrap_err();
+    let error = restored(directory, None).await.unwrap_err();
     assert!(
         matches!(error, Error::LaterFormat { format: 4, .. }),
         "{error}"
     );
     assert_eq!(
-        open(folder).await.obsolete(1.try_into().unwrap(), 0),
+        open(directory).await.obsolete(1.try_into().unwrap(), 0),
         Err(error)
     );
-    fs::remove_dir_all(folder.join(&full.name)).unwrap();
-    let error = restored(folder, None).await.unwrap_err().to_string();
+    fs::remove_dir_all(directory.join(&full.name)).unwrap();
+    let error = restored(directory, None).await.unwrap_err().to_string();
     assert!(
         error.contains(&format!("{} is missing", full.name)),
         "{error}"
@@ -266,9 +276,9 @@ async fn every_file_that_is_missing_cut_changed_or_misplaced_is_named() {
 
 #[tokio::test]
 async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
-    let folder = new_folder();
+    let directory = new_directory();
     let mut cluster = Cluster::new();
-    let folder = folder.path();
+    let directory = directory.path();
     let mut names = Vec::<String>::new();
     let mut abandoned = String::new();
     change(&mut cluster, &mut Rng::with_seed(1), 10);
@@ -281,25 +291,29 @@ async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
         (7, Some(2)),
     ] {
         if second == 6 {
-            abandoned.clone_from(&begin(folder, 5, None).await.plan().name);
+            abandoned.clone_from(&begin(directory, 5, None).await.plan().name);
         }
         let base = base.map(|at: usize| names[at].clone());
         names.push(
-            back_up(folder, &cluster, second, base.as_deref())
+            back_up(directory, &cluster, second, base.as_deref())
                 .await
                 .name,
         );
     }
-    let running = begin(folder, 8, Some(&names[0])).await.plan().name.clone();
+    let running = begin(directory, 8, Some(&names[0]))
+        .await
+        .plan()
+        .name
+        .clone();
     let notes = [
-        folder.join("notes.zst"),
-        folder.join(&names[1]).join("notes.txt"),
+        directory.join("notes.zst"),
+        directory.join(&names[1]).join("notes.txt"),
     ];
     notes
         .iter()
         .for_each(|path| fs::write(path, "mine").unwrap());
 
-    let repository = open(folder).await;
+    let repository = open(directory).await;
     let obsolete = repository.obsolete(2.try_into().unwrap(), 6_000).unwrap();
     assert_eq!(
         obsolete,
@@ -307,46 +321,46 @@ async fn pruning_keeps_the_latest_with_their_bases_and_all_foreign_files() {
     );
     repository.prune(&obsolete).await.unwrap();
     assert!(notes.iter().all(|path| path.exists()));
-    let left = open(folder).await;
+    let left = open(directory).await;
     let left = left
         .all()
         .into_iter()
         .filter(|(_, found)| !matches!(found, Found::Unreadable(_)));
     let left: Vec<&str> = left.map(|(name, _)| name).collect();
     assert_eq!(left, [&names[0], &names[2], &names[4], &names[5], &running]);
-    assert_eq!(restored(folder, None).await, records(&cluster));
+    assert_eq!(restored(directory, None).await, records(&cluster));
 }
 
 #[tokio::test]
 async fn a_backup_that_cannot_be_read_blocks_no_other_and_keeps_its_base() {
-    let folder = new_folder();
-    let folder = folder.path();
+    let directory = new_directory();
+    let directory = directory.path();
     let mut cluster = Cluster::new();
     change(&mut cluster, &mut Rng::with_seed(1), 10);
 
-    let oldest = back_up(folder, &cluster, 1, None).await;
-    let base = back_up(folder, &cluster, 2, None).await;
-    let unreadable = back_up(folder, &cluster, 3, Some(&base.name)).await;
+    let oldest = back_up(directory, &cluster, 1, None).await;
+    let base = back_up(directory, &cluster, 2, None).await;
+    let unreadable = back_up(directory, &cluster, 3, Some(&base.name)).await;
     // Unlike a mode, this stops root too.
-    let manifest = folder.join(unreadable.name).join("manifest.json");
+    let manifest = directory.join(unreadable.name).join("manifest.json");
     fs::remove_file(&manifest).unwrap();
     fs::create_dir(&manifest).unwrap();
 
-    back_up(folder, &cluster, 4, None).await;
-    assert_eq!(restored(folder, None).await, records(&cluster));
-    let obsolete = open(folder).await.obsolete(1.try_into().unwrap(), 0);
+    back_up(directory, &cluster, 4, None).await;
+    assert_eq!(restored(directory, None).await, records(&cluster));
+    let obsolete = open(directory).await.obsolete(1.try_into().unwrap(), 0);
     assert_eq!(obsolete, Ok(vec![oldest.name]));
 }
 
 #[tokio::test]
 async fn the_last_backup_is_the_latest_despite_its_clock_and_a_damaged_manifest() {
-    let folder = new_folder();
-    let folder = folder.path();
+    let directory = new_directory();
+    let directory = directory.path();
     for second in [5, 900, 6, 7, 1, 8] {
-        let name = back_up(folder, &Cluster::new(), second, None).await.name;
-        fs::write(folder.join(&name).join("manifest.json"), "").unwrap();
+        let name = back_up(directory, &Cluster::new(), second, None).await.name;
+        fs::write(directory.join(&name).join("manifest.json"), "").unwrap();
         assert_eq!(
-            open(folder).await.latest(&Default::default()),
+            open(directory).await.latest(&Default::default()),
             Ok(name.as_str())
         );
     }

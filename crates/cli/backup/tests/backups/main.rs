@@ -1,4 +1,4 @@
-//! Backups in a folder, with a map in place of a cluster.
+//! Backups in a directory, with a map in place of a cluster.
 #![allow(clippy::unwrap_used)]
 
 mod files;

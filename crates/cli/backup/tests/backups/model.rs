@@ -17,7 +17,7 @@ use dynamokv_storage::crdt::SORT_PREFIX;
 use fastrand::Rng;
 use tempfile::TempDir;
 
-use crate::files::{files, new_folder, open};
+use crate::files::{files, new_directory, open};
 use crate::map::{Accident, Bug, Keys, Map};
 use crate::tier::by_tier;
 
@@ -38,7 +38,7 @@ fn ensure(holds: bool, broken: &str) -> Verdict {
 struct Model {
     rng: Rng,
     map: Map,
-    folder: TempDir,
+    directory: TempDir,
     /// What the map had when each backup began.
     copies: BTreeMap<String, Keys>,
     /// The backups that were made during a restore. An overwrite from one removes no element.
@@ -58,7 +58,7 @@ impl Model {
         Self {
             rng: Rng::with_seed(seed),
             map,
-            folder: new_folder(),
+            directory: new_directory(),
             copies: BTreeMap::new(),
             partial: BTreeSet::new(),
             latest: String::new(),
@@ -88,7 +88,7 @@ impl Model {
     }
 
     fn path(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     fn write(&mut self, keyspace: &str) {
@@ -191,7 +191,7 @@ impl Model {
             }
         }
 
-        let repository = open(self.folder.path()).await;
+        let repository = open(self.directory.path()).await;
         let obsolete = repository
             .obsolete(self.rng.usize(1..3).try_into().unwrap(), 0)
             .unwrap();

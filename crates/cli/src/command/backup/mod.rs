@@ -7,7 +7,7 @@ mod restore;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 
-use dynamokv::storage::FolderKind;
+use dynamokv::storage::DirectoryKind;
 use dynamokv_api::command;
 use dynamokv_backup::{ACTIVE_FOR, Found, Place, Repository};
 
@@ -72,7 +72,7 @@ async fn open(BackupPlace { from }: &BackupPlace) -> Result<Repository> {
 }
 
 fn no_backup(place: &str) -> Error {
-    if FolderKind::of(place).is_none() {
+    if DirectoryKind::of(place).is_none() {
         return dynamokv_backup::Error::NotFound(format!("{place} has no backup")).into();
     }
 
@@ -82,7 +82,7 @@ fn no_backup(place: &str) -> Error {
     .with_hint(format!(
         "use `{}`, or `{}`",
         command!("dynamokv verify {}", place),
-        command!("dynamokv restore --from {} --to FOLDER", place)
+        command!("dynamokv restore --from {} --to DIRECTORY", place)
     ))
 }
 
@@ -93,24 +93,26 @@ fn open_place(text: &str) -> Result<Place> {
 async fn open_above(place: &str) -> Result<Repository> {
     match Repository::open(open_place(place)?).await? {
         (repository, None) => Ok(repository),
-        (_, Some(_)) => Err(Error::Usage(format!("{place} is the folder of one backup"))
-            .with_hint("use its parent folder")),
+        (_, Some(_)) => Err(
+            Error::Usage(format!("{place} is the directory of one backup"))
+                .with_hint("use its parent directory"),
+        ),
     }
 }
 
 /// Opens a place. Also returns the backup that the option or the path names.
 async fn open_chosen(chosen: &ChosenBackup) -> Result<(Repository, Option<String>)> {
     let from = &chosen.place.from;
-    let (repository, folder) = Repository::open(open_place(from)?).await?;
-    if repository.all().is_empty() && FolderKind::of(from).is_some() {
+    let (repository, directory) = Repository::open(open_place(from)?).await?;
+    if repository.all().is_empty() && DirectoryKind::of(from).is_some() {
         return Err(no_backup(from));
     }
 
-    let name = chosen.backup.as_ref().or(folder.as_ref());
+    let name = chosen.backup.as_ref().or(directory.as_ref());
     let name = name.map(|name| name.trim_end_matches('/').to_owned());
-    if let Some(folder) = folder.filter(|folder| Some(folder) != name.as_ref()) {
+    if let Some(directory) = directory.filter(|directory| Some(directory) != name.as_ref()) {
         note(&format!(
-            "warning: --from names the backup {folder}, but that of --backup is used"
+            "warning: --from names the backup {directory}, but that of --backup is used"
         ));
     }
 

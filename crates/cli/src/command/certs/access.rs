@@ -17,17 +17,17 @@ impl Access {
     ///
     /// # Errors
     /// Fails if the caller could not give the same access to a new file. Nothing is changed.
-    pub(super) fn of_holder(folder: &Path, name: &str) -> Result<Vec<Self>> {
+    pub(super) fn of_holder(directory: &Path, name: &str) -> Result<Vec<Self>> {
         let mut found = Vec::new();
         for ending in ["key", "crt"] {
-            let path = folder.join(format!("{name}.{ending}"));
+            let path = directory.join(format!("{name}.{ending}"));
             let old = match fs::metadata(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 old => old.map_err(Error::io(path.display()))?,
             };
             let access = Self { path, old };
 
-            let trial = tempfile::tempfile_in(folder).map_err(Error::io(folder.display()))?;
+            let trial = tempfile::tempfile_in(directory).map_err(Error::io(directory.display()))?;
             access.give_to(&trial).map_err(|error| {
                 access.not_kept(&error).with_hint(
                     "nothing is renewed; run the command as root, or change the file's owner and \

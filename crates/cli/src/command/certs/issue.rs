@@ -10,8 +10,8 @@ use dynamokv_security::{Authority, CertificateInfo, Grant, Identity, Issued, Lif
 use serde::Serialize;
 
 use super::access::Access;
+use super::directory::{keep_previous, path_of};
 use super::failed;
-use super::folder::{keep_previous, path_of};
 use crate::args::{ClientCertArgs, CreateArgs, NodeCertsArgs, RenewArgs};
 use crate::command::token::days;
 use crate::error::{Error, Result};
@@ -22,23 +22,23 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const ADMIN_VALID_FOR: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 pub(super) fn create(args: &CreateArgs) -> Result<Certificates> {
-    let folder = &args.folder.path;
-    let authority = Authority::create(folder, valid_for(args.expires)).map_err(failed)?;
+    let directory = &args.directory.path;
+    let authority = Authority::create(directory, valid_for(args.expires)).map_err(failed)?;
     let admin = security::admin().map_err(failed)?;
     let expires = args.expires.min(ADMIN_VALID_FOR);
     let issued = authority.issue(&admin, &[], valid_for(expires));
     Ok(Certificates {
-        authority: Some(folder.join("ca.crt")),
+        authority: Some(directory.join("ca.crt")),
         issued: vec![entry(&admin, issued.map_err(failed)?)?],
     })
 }
 
 pub(super) fn node(args: &NodeCertsArgs) -> Result<Certificates> {
-    let folder = &args.folder.path;
+    let directory = &args.directory.path;
     let terms_of = |name: &String| {
         let grant = Grant::new(Role::Node, None, b"").map_err(failed)?;
         let identity = Identity::new(name, vec![grant]).map_err(wrong)?;
-        let mut hosts = server_hosts(folder, name, &args.hosts);
+        let mut hosts = server_hosts(directory, name, &args.hosts);
         if !hosts.contains(name) {
             hosts.insert(0, name.clone());
         }
@@ -48,15 +48,15 @@ pub(super) fn node(args: &NodeCertsArgs) -> Result<Certificates> {
             valid_for: args.expires,
         })
     };
-    issue(folder, args.names.iter().map(terms_of))
+    issue(directory, args.names.iter().map(terms_of))
 }
 
 pub(super) fn client(args: &ClientCertArgs) -> Result<Certificates> {
-    let folder = &args.folder.path;
+    let directory = &args.directory.path;
     let identity = Identity::new(&args.name, args.roles.grants()?).map_err(wrong)?;
 
     let hosts = if identity.has(Role::Gateway) {
-        Ok(server_hosts(folder, &args.name, &args.hosts))
+        Ok(server_hosts(directory, &args.name, &args.hosts))
     } else if args.hosts.is_empty() {
         Ok(Vec::new())
     } else {
@@ -68,17 +68,17 @@ pub(super) fn client(args: &ClientCertArgs) -> Result<Certificates> {
         hosts,
         valid_for: args.expires,
     });
-    issue(folder, [terms])
+    issue(directory, [terms])
 }
 
 pub(super) fn renew(args: &RenewArgs) -> Result<Certificates> {
-    let folder = &args.folder.path;
+    let directory = &args.directory.path;
     let refused = |message| {
         Error::Failed(message).with_hint("name a node or client that `dynamokv certs list` shows")
     };
 
     let terms_of = |name: &String| {
-        let path = path_of(folder, name);
+        let path = path_of(directory, name);
         let old = Terms::read(&path).map_err(|error| refused(error.to_string()))?;
 
         // The new files get the holder's name, so they would replace another certificate.
@@ -94,12 +94,12 @@ pub(super) fn renew(args: &RenewArgs) -> Result<Certificates> {
             ..old
         })
     };
-    issue(folder, args.names.iter().map(terms_of))
+    issue(directory, args.names.iter().map(terms_of))
 }
 
 /// Returns the hosts of a node or gateway: those that are given, or else those that it has.
-fn server_hosts(folder: &Path, name: &str, given: &[String]) -> Vec<String> {
-    match Terms::read(&path_of(folder, name)) {
+fn server_hosts(directory: &Path, name: &str, given: &[String]) -> Vec<String> {
+    match Terms::read(&path_of(directory, name)) {
         Ok(old) if given.is_empty() => old.hosts,
         _ => [&LOCAL.map(str::to_owned), given].concat(),
     }
@@ -113,14 +113,17 @@ struct Checked {
 }
 
 /// Issues certificates, unless one of them is refused.
-fn issue(folder: &Path, wanted: impl IntoIterator<Item = Result<Terms>>) -> Result<Certificates> {
-    let authority = Authority::open(folder).map_err(no_authority)?;
+fn issue(
+    directory: &Path,
+    wanted: impl IntoIterator<Item = Result<Terms>>,
+) -> Result<Certificates> {
+    let authority = Authority::open(directory).map_err(no_authority)?;
     let mut checked = Vec::new();
     for new in wanted {
         let new = new?;
         checked.push(Checked {
-            old: replaced(folder, &new.identity)?,
-            access: Access::of_holder(folder, new.identity.name())?,
+            old: replaced(directory, &new.identity)?,
+            access: Access::of_holder(directory, new.identity.name())?,
             new,
         });
     }
@@ -128,7 +131,7 @@ fn issue(folder: &Path, wanted: impl IntoIterator<Item = Result<Terms>>) -> Resu
     let mut issued = Vec::new();
     for Checked { old, access, new } in checked {
         let name = new.identity.name();
-        let previous = keep_previous(folder, name)?;
+        let previous = keep_previous(directory, name)?;
         let files = authority.issue(&new.identity, &new.hosts, valid_for(new.valid_for));
         let files = files.map_err(failed)?;
         access.iter().try_for_each(Access::restore)?;
@@ -144,7 +147,7 @@ fn issue(folder: &Path, wanted: impl IntoIterator<Item = Result<Terms>>) -> Resu
         if let Some(old) = old {
             warn_of_changes(&old, &new);
         }
-        warn_if_authority_expires_first(folder, &new);
+        warn_if_authority_expires_first(directory, &new);
     }
     Ok(Certificates {
         authority: None,
@@ -153,14 +156,14 @@ fn issue(folder: &Path, wanted: impl IntoIterator<Item = Result<Terms>>) -> Resu
 }
 
 /// Returns the certificate that a new one renews. Refuses to replace that of another kind of party.
-fn replaced(folder: &Path, new: &Identity) -> Result<Option<Terms>> {
+fn replaced(directory: &Path, new: &Identity) -> Result<Option<Terms>> {
     let kind = |identity: &Identity| match identity {
         _ if identity.has(Role::Node) => "node",
         _ if identity.has(Role::Gateway) => "gateway",
         _ => "client",
     };
 
-    let path = path_of(folder, new.name());
+    let path = path_of(directory, new.name());
     let old = Terms::read(&path).ok();
     match old.as_ref().map(|old| kind(&old.identity)) {
         Some(old) if old != kind(new) => {
@@ -189,8 +192,8 @@ fn warn_of_changes(old: &Terms, new: &Terms) {
     }
 }
 
-fn warn_if_authority_expires_first(folder: &Path, new: &Terms) {
-    let Ok(authority) = CertificateInfo::read(&path_of(folder, "ca")) else {
+fn warn_if_authority_expires_first(directory: &Path, new: &Terms) {
+    let Ok(authority) = CertificateInfo::read(&path_of(directory, "ca")) else {
         return;
     };
 
@@ -231,7 +234,7 @@ fn wrong(error: dynamokv_security::Error) -> Error {
 
 fn no_authority(error: dynamokv_security::Error) -> Error {
     Error::Failed(error.to_string()).with_hint(
-        "create a certificate authority (CA) with `dynamokv certs create`, or name its folder \
+        "create a certificate authority (CA) with `dynamokv certs create`, or name its directory \
          with --dir",
     )
 }

@@ -1,7 +1,7 @@
 //! Commands for certificates.
 
 mod access;
-mod folder;
+mod directory;
 mod issue;
 
 use std::path::Path;
@@ -24,7 +24,7 @@ pub(super) async fn certs(command: &CertsCommand, screen: &Screen) -> Result<()>
         CertsCommand::Node(args) => issue::node(args),
         CertsCommand::Client(args) => issue::client(args),
         CertsCommand::Renew(args) => issue::renew(args),
-        CertsCommand::List(args) => return printed(screen.show(&folder::list(&args.path)?)),
+        CertsCommand::List(args) => return printed(screen.show(&directory::list(&args.path)?)),
         CertsCommand::Show(connect) => return show(connect, screen).await,
         CertsCommand::Deny(args) => return deny(args, true, screen).await,
         CertsCommand::Allow(args) => return deny(args, false, screen).await,
@@ -41,7 +41,7 @@ async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
     order::change_setting(&admin, name, value, hint).await?;
     if denied {
         warn_without_tls(&admin, "the denial").await;
-        warn_of_previous(&admin, &args.folder.path, &serial).await;
+        warn_of_previous(&admin, &args.directory.path, &serial).await;
     }
 
     // Whole bytes, as `certs list` prints them.
@@ -57,10 +57,11 @@ fn setting_of(serial: &str) -> String {
     format!("certificate/{serial}")
 }
 
-/// Warns if the holder of a denied certificate still has an earlier one. The folder is often on
+/// Warns if the holder of a denied certificate still has an earlier one. The directory is often on
 /// another machine, and then there is nothing to check.
-async fn warn_of_previous(admin: &Admin, folder: &Path, denied: &str) {
-    let (Ok(listed), Ok(settings)) = (folder::list(folder), admin.settings(true).await) else {
+async fn warn_of_previous(admin: &Admin, directory: &Path, denied: &str) {
+    let (Ok(listed), Ok(settings)) = (directory::list(directory), admin.settings(true).await)
+    else {
         return;
     };
 
@@ -112,7 +113,8 @@ async fn show(connect: &Connect, screen: &Screen) -> Result<()> {
 }
 
 fn failed(error: dynamokv_security::Error) -> Error {
-    Error::Failed(error.to_string()).with_hint("correct the folder with --dir, or its permissions")
+    Error::Failed(error.to_string())
+        .with_hint("correct the directory with --dir, or its permissions")
 }
 
 /// The certificates that the nodes use.

@@ -33,10 +33,10 @@ pub(super) fn unpacked(mut file: File) -> io::Result<Box<dyn Read + Send>> {
 }
 
 fn without_room(error: io::Error) -> io::Error {
-    let folder = std::env::temp_dir();
+    let directory = std::env::temp_dir();
     io::Error::other(format!(
         "cannot copy the gzip data to {} for its check: {error}; name a file, or set TMPDIR",
-        folder.display()
+        directory.display()
     ))
 }
 

@@ -27,7 +27,7 @@ impl Rejects {
         ending: &str,
         header: Bytes,
     ) -> Self {
-        // A pipe has no folder, and no name that means anything.
+        // A pipe has no directory, and no name that means anything.
         let beside = input.filter(|path| path.is_file() && !path.starts_with("/dev"));
         let beside = beside.unwrap_or(Path::new("import"));
         let usual = beside.with_extension(format!("rejected.{ending}"));

@@ -34,18 +34,22 @@ const RETRIES: usize = 10;
 pub(super) async fn playground(args: &PageArgs) -> Result<()> {
     let mut stop = stop_signal()?;
     dynamokv::raise_open_files_limit();
-    let folder = tempfile::Builder::new()
+    let directory = tempfile::Builder::new()
         .prefix("dynamokv-playground-")
         .tempdir();
-    let folder = folder.map_err(Error::io("a temporary folder"))?;
-    let nodes = Arc::new(Nodes::new(folder.path(), args.port != Some(0)));
+    let directory = directory.map_err(Error::io("a temporary directory"))?;
+    let nodes = Arc::new(Nodes::new(directory.path(), args.port != Some(0)));
     let ended = tokio::select! {
         asked = stop.received() => asked.map_err(failed),
         ended = play(args, &nodes) => ended,
     };
-    // No node may write while the folder is deleted.
+    // No node may write while the directory is deleted.
     nodes.stop().await;
-    ended.and(folder.close().map_err(Error::io("the temporary folder")))
+    ended.and(
+        directory
+            .close()
+            .map_err(Error::io("the temporary directory")),
+    )
 }
 
 /// Runs until it is dropped.

@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct Nodes {
-    folder: PathBuf,
+    directory: PathBuf,
     prefers_usual_ports: bool,
     slots: Mutex<Vec<(Shown, Option<Running>)>>,
     cut_off: CutOff,
@@ -65,9 +65,9 @@ impl Shown {
 }
 
 impl Nodes {
-    pub(super) fn new(folder: &Path, prefers_usual_ports: bool) -> Self {
+    pub(super) fn new(directory: &Path, prefers_usual_ports: bool) -> Self {
         Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             prefers_usual_ports,
             slots: Mutex::default(),
             cut_off: CutOff::default(),
@@ -269,7 +269,7 @@ impl Nodes {
         config.listen = shown.address.clone();
         config.zone = shown.zone.to_owned();
         config.engine = EngineKind::Log;
-        config.data_dir = self.folder.join(&shown.name);
+        config.data_dir = self.directory.join(&shown.name);
         config.gossip_interval_ms = GOSSIP_INTERVAL_MS;
         config.partitions = PARTITIONS;
         config.redis_listen = Some(shown.redis.clone());

@@ -26,7 +26,7 @@ struct Server {
     redis: String,
     admin: String,
     metric_prefix: &'static str,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Server {
@@ -47,14 +47,14 @@ impl Server {
 
     /// `words` end with the flag of the gRPC port.
     async fn start(ulimit: &str, words: &str, metric_prefix: &'static str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let [grpc, http, redis, admin] = [(); 4].map(|()| reserved_address());
         let mut program = limited(ulimit);
         program
             .args(words.split(' '))
             .args([&grpc, "--http-listen", &http, "--redis-listen", &redis])
             .args(["--admin-listen", &admin, "--log=error"])
-            .current_dir(folder.path());
+            .current_dir(directory.path());
         Self {
             process: Process::run(&mut program).await,
             grpc,
@@ -62,7 +62,7 @@ impl Server {
             redis,
             admin,
             metric_prefix,
-            _folder: folder,
+            _directory: directory,
         }
     }
 

@@ -56,8 +56,8 @@ axis! {
     }
 }
 
-const BACK_UP: &str = "backup create --to FOLDER/backups --keyspaces KEYSPACE";
-const RESTORE: &str = "backup restore --from FOLDER/backups --keyspaces KEYSPACE --yes";
+const BACK_UP: &str = "backup create --to DIRECTORY/backups --keyspaces KEYSPACE";
+const RESTORE: &str = "backup restore --from DIRECTORY/backups --keyspaces KEYSPACE --yes";
 const CLEAR: &str = "keyspace clear KEYSPACE --yes";
 
 impl Event {
@@ -146,7 +146,7 @@ async fn list(keys: &Trial<'_>) {
 }
 
 async fn export_and_import(keys: &Trial<'_>) {
-    for file in ["FOLDER/rows.jsonl", "FOLDER/rows.csv"] {
+    for file in ["DIRECTORY/rows.jsonl", "DIRECTORY/rows.csv"] {
         keys.operate(&format!("export -k KEYSPACE --to {file}"))
             .await;
         keys.operate(CLEAR).await;
@@ -169,14 +169,14 @@ async fn merge(keys: &Trial<'_>) {
     let merge = format!("{RESTORE} --merge --revive-deleted");
     let overwrite = format!("{RESTORE} --overwrite");
     keys.operate(BACK_UP).await;
-    keys.operate("export -k KEYSPACE --to FOLDER/rows.jsonl")
+    keys.operate("export -k KEYSPACE --to DIRECTORY/rows.jsonl")
         .await;
 
     keys.take(Call::Write(4)).await;
     keys.operate(&merge).await;
     keys.hold(&[1, 2, 4]).await;
 
-    for refill in ["import -k KEYSPACE FOLDER/rows.jsonl", &overwrite] {
+    for refill in ["import -k KEYSPACE DIRECTORY/rows.jsonl", &overwrite] {
         keys.operate(CLEAR).await;
         keys.operate(refill).await;
         keys.operate(&merge).await;

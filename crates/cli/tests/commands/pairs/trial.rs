@@ -32,7 +32,7 @@ pub(crate) struct Trial<'a> {
     event: Event,
     site: &'a Site,
     keyspace: String,
-    folder: TempDir,
+    directory: TempDir,
     keys: Vec<Key<'a>>,
 }
 
@@ -72,7 +72,7 @@ impl<'a> Trial<'a> {
             event,
             site,
             keyspace,
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
             keys,
         }
     }
@@ -142,9 +142,13 @@ impl<'a> Trial<'a> {
 
     /// Runs a command of an operator. If that fails, all cells are refused.
     pub(crate) async fn operate(&self, command: &str) {
-        let folder = self.folder.path().to_str().unwrap();
+        let directory = self.directory.path().to_str().unwrap();
         let command = command.replace("KEYSPACE", &self.keyspace);
-        if let Err(said) = self.site.operate(&command.replace("FOLDER", folder)).await {
+        if let Err(said) = self
+            .site
+            .operate(&command.replace("DIRECTORY", directory))
+            .await
+        {
             self.each(async |key| key.refused(said.clone()).await).await;
         }
     }

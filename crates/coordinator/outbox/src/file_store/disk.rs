@@ -42,28 +42,28 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
 }
 
-/// Makes the name of a file or folder durable. `path` is absolute.
+/// Makes the name of a file or directory durable. `path` is absolute.
 pub(super) fn sync_name(path: &Path) -> io::Result<()> {
     fault()?;
     match path.parent() {
-        // Other systems cannot open a folder as a file.
-        Some(folder) if cfg!(unix) => File::open(folder)?.sync_all(),
+        // Other systems cannot open a directory as a file.
+        Some(directory) if cfg!(unix) => File::open(directory)?.sync_all(),
         _ => Ok(()),
     }
 }
 
-/// Creates the folder, for its owner only, and those above it, durably. `folder` is absolute.
-pub(super) fn create_folder(folder: &Path) -> io::Result<()> {
-    let missing: Vec<&Path> = folder
+/// Creates the directory, for its owner only, and those above it, durably. `directory` is absolute.
+pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
+    let missing: Vec<&Path> = directory
         .ancestors()
         .take_while(|path| !path.exists())
         .collect();
 
-    folder.parent().map_or(Ok(()), fs::create_dir_all)?;
+    directory.parent().map_or(Ok(()), fs::create_dir_all)?;
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(folder)?;
+    builder.recursive(true).create(directory)?;
 
     missing.into_iter().try_for_each(sync_name)
 }

@@ -1,4 +1,4 @@
-//! The store in a folder.
+//! The store in a directory.
 
 mod disk;
 mod frame;
@@ -28,7 +28,7 @@ const LOCK: &str = "outbox.lock";
 /// Least number of bytes that a compaction frees, so that its two syncs are rare.
 const GARBAGE_MIN: u64 = 1 << 20;
 
-/// A store in a folder, for any message that serde can write and read.
+/// A store in a directory, for any message that serde can write and read.
 ///
 /// Each append and each removal is one record in a log, and one sync. Bodies stay on disk. The
 /// removal that makes more than half of the log garbage, and at least 1 MiB, also copies the
@@ -45,7 +45,7 @@ const GARBAGE_MIN: u64 = 1 << 20;
 /// write, including the last, causes `Error::Damaged`. A truncated file cannot be distinguished
 /// from a crash.
 pub struct FileStore {
-    folder: PathBuf,
+    directory: PathBuf,
     log: Log,
     /// Size that the log must reach before the next attempt, after a compaction failed.
     compact_from: u64,
@@ -54,25 +54,25 @@ pub struct FileStore {
 }
 
 impl FileStore {
-    /// Opens the store in `folder`, and creates both if they are missing. Reads the whole log, and
-    /// cuts a write that a crash left unfinished.
+    /// Opens the store in `directory`, and creates both if they are missing. Reads the whole log,
+    /// and cuts a write that a crash left unfinished.
     ///
-    /// Fails with [`Error::InUse`] while another store has the folder open, in any process, and
+    /// Fails with [`Error::InUse`] while another store has the directory open, in any process, and
     /// with [`Error::Damaged`] if durable bytes have changed. A damaged log is left as it is.
-    pub fn open(folder: impl AsRef<Path>) -> Result<Self, Error> {
-        let folder = folder.as_ref();
-        let folder = path::absolute(folder).map_err(failed_at(folder))?;
-        disk::create_folder(&folder).map_err(failed_at(&folder))?;
-        let lock = lock(&folder)?;
-        let path = folder.join(LOG);
-        let draft = folder.join(DRAFT);
+    pub fn open(directory: impl AsRef<Path>) -> Result<Self, Error> {
+        let directory = directory.as_ref();
+        let directory = path::absolute(directory).map_err(failed_at(directory))?;
+        disk::create_directory(&directory).map_err(failed_at(&directory))?;
+        let lock = lock(&directory)?;
+        let path = directory.join(LOG);
+        let draft = directory.join(DRAFT);
         if !path.try_exists().map_err(failed_at(&path))? {
             Log::draft(&draft, 0)?.publish(&path)?;
         }
         let log = Log::open(&path)?;
         remove_if_present(&draft)?;
         Ok(Self {
-            folder,
+            directory,
             log,
             compact_from: 0,
             _lock: lock,
@@ -111,7 +111,7 @@ impl FileStore {
         if size - live < live.max(GARBAGE_MIN) || is_postponed {
             return;
         }
-        let draft = self.folder.join(DRAFT);
+        let draft = self.directory.join(DRAFT);
         self.compact_from = 0;
         // The removal that led here is durable, so its caller must not see a failure.
         if self.log.compact(&draft).is_err() {
@@ -178,7 +178,7 @@ impl<M: Serialize + DeserializeOwned> Store<M> for FileStore {
 impl fmt::Debug for FileStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("FileStore")
-            .field("folder", &self.folder)
+            .field("directory", &self.directory)
             .finish_non_exhaustive()
     }
 }
@@ -194,13 +194,13 @@ impl Drop for Lock {
 }
 
 /// Locks a file of its own, because a compaction replaces the log.
-fn lock(folder: &Path) -> Result<Lock, Error> {
-    let path = folder.join(LOCK);
+fn lock(directory: &Path) -> Result<Lock, Error> {
+    let path = directory.join(LOCK);
     let file = File::create(&path).map_err(failed_at(&path))?;
     match file.try_lock() {
         Ok(()) => Ok(Lock(file)),
         Err(TryLockError::WouldBlock) => Err(Error::InUse {
-            path: folder.to_owned(),
+            path: directory.to_owned(),
         }),
         Err(TryLockError::Error(cause)) => Err(failed_at(&path)(cause)),
     }

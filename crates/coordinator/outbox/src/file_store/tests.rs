@@ -28,14 +28,14 @@ fn fail(operations: Range<u32>) {
     FAILING.set(operations);
 }
 
-/// Returns a folder in memory if the system has one, where a sync takes no time.
-fn new_folder() -> TempDir {
-    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-    folder.unwrap()
+/// Returns a directory in memory if the system has one, where a sync takes no time.
+fn new_directory() -> TempDir {
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    directory.unwrap()
 }
 
-fn open(folder: &Path) -> Result<Outbox<String, FileStore>, Error> {
-    Outbox::open(FileStore::open(folder)?, Config::default())
+fn open(directory: &Path) -> Result<Outbox<String, FileStore>, Error> {
+    Outbox::open(FileStore::open(directory)?, Config::default())
 }
 
 fn ids(outbox: &Outbox<String, FileStore>) -> Vec<u64> {
@@ -46,8 +46,8 @@ fn ids(outbox: &Outbox<String, FileStore>) -> Vec<u64> {
 
 #[test]
 fn a_push_whose_write_fails_is_refused_and_the_next_one_works() {
-    let folder = new_folder();
-    let outbox = open(folder.path()).unwrap();
+    let directory = new_directory();
+    let outbox = open(directory.path()).unwrap();
     fail(0..1);
     assert!(matches!(
         outbox.push("a", "x".into()),
@@ -56,13 +56,13 @@ fn a_push_whose_write_fails_is_refused_and_the_next_one_works() {
     let id = outbox.push("a", "y".into()).unwrap();
     assert_eq!(ids(&outbox), [id]);
     drop(outbox);
-    assert_eq!(ids(&open(folder.path()).unwrap()), [id]);
+    assert_eq!(ids(&open(directory.path()).unwrap()), [id]);
 }
 
 #[test]
 fn a_push_whose_sync_fails_is_refused_and_stops_the_store() {
-    let folder = new_folder();
-    let outbox = open(folder.path()).unwrap();
+    let directory = new_directory();
+    let outbox = open(directory.path()).unwrap();
     fail(1..2);
     assert!(matches!(
         outbox.push("a", "x".into()),
@@ -73,15 +73,15 @@ fn a_push_whose_sync_fails_is_refused_and_stops_the_store() {
         Err(Error::Stopped { .. })
     ));
     drop(outbox);
-    let outbox = open(folder.path()).unwrap();
+    let outbox = open(directory.path()).unwrap();
     assert!(outbox.is_empty());
     outbox.push("a", "z".into()).unwrap();
 }
 
 #[test]
 fn a_push_is_one_write_one_sync_and_the_seal() {
-    let folder = new_folder();
-    let outbox = open(folder.path()).unwrap();
+    let directory = new_directory();
+    let outbox = open(directory.path()).unwrap();
     fail(0..0);
     outbox
         .push_all((0..100).map(|n| ("a", n.to_string())))
@@ -90,10 +90,10 @@ fn a_push_is_one_write_one_sync_and_the_seal() {
 }
 
 /// Creates a store, pushes, and compacts. Returns the ids that must wait and those that must not.
-fn life(folder: &Path) -> (Vec<u64>, Vec<u64>) {
+fn life(directory: &Path) -> (Vec<u64>, Vec<u64>) {
     let mut kept = Vec::new();
     let mut discarded = Vec::new();
-    let Ok(outbox) = open(folder) else {
+    let Ok(outbox) = open(directory) else {
         return (kept, discarded);
     };
     kept.extend(outbox.push("a", "before".into()));
@@ -107,15 +107,15 @@ fn life(folder: &Path) -> (Vec<u64>, Vec<u64>) {
 #[test]
 fn no_failing_operation_undoes_what_was_acknowledged() {
     fail(0..0);
-    life(new_folder().path());
+    life(new_directory().path());
     for first in 0..OPERATIONS.get() {
         // A disk that fails from some point on leaves what a killed process leaves.
         for failing in [first..first + 1, first..first + 2, first..u32::MAX] {
-            let folder = new_folder();
+            let directory = new_directory();
             fail(failing.clone());
-            let (kept, discarded) = life(folder.path());
+            let (kept, discarded) = life(directory.path());
             fail(0..0);
-            let outbox = open(folder.path()).unwrap();
+            let outbox = open(directory.path()).unwrap();
             let found = ids(&outbox);
             assert!(kept.iter().all(|id| found.contains(id)), "{failing:?}");
             assert!(
@@ -127,21 +127,21 @@ fn no_failing_operation_undoes_what_was_acknowledged() {
                 kept.iter().chain(&discarded).all(|id| *id < next),
                 "{failing:?}"
             );
-            assert!(!folder.path().join(DRAFT).exists());
+            assert!(!directory.path().join(DRAFT).exists());
         }
     }
 }
 
 #[test]
 fn a_later_format_is_named() {
-    let folder = new_folder();
+    let directory = new_directory();
     let header = frame::Header {
         format: 2,
         last_id: 0,
     };
-    fs::write(folder.path().join(LOG), header.encode()).unwrap();
+    fs::write(directory.path().join(LOG), header.encode()).unwrap();
     assert!(matches!(
-        open(folder.path()),
+        open(directory.path()),
         Err(Error::Format { found: 2, .. })
     ));
 }

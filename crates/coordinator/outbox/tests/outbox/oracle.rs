@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use dynamokv_outbox::{Batch, Config, Error, FileStore, MemoryStore, Order, Outbox, Store};
 use fastrand::Rng;
 
-use crate::support::{config, ids, new_folder};
+use crate::support::{config, ids, new_directory};
 use crate::tier::by_tier;
 
 const RECEIVERS: [&str; 3] = ["a", "b", "c"];
@@ -220,8 +220,8 @@ fn histories_in_memory_match_the_oracle() {
 #[test]
 fn histories_on_disk_match_the_oracle() {
     for seed in 0..20 {
-        let folder = new_folder();
-        let open = || FileStore::open(folder.path()).unwrap();
+        let directory = new_directory();
+        let open = || FileStore::open(directory.path()).unwrap();
         run(seed, open(), |store| {
             drop(store);
             open()

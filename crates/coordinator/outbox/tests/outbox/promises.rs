@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use dynamokv_outbox::{Config, Error, Limit, Order, Outbox};
 
-use crate::support::{BACKOFF, config, filled, new_folder, on_disk};
+use crate::support::{BACKOFF, config, filled, new_directory, on_disk};
 
 #[test]
 fn a_receiver_beyond_its_limit_gets_no_message_of_another() {
@@ -67,10 +67,10 @@ fn a_push_beyond_the_total_limit_stores_nothing_and_says_why() {
 
 #[test]
 fn ids_grow_after_an_emptied_outbox_was_restarted() {
-    let folder = new_folder();
+    let directory = new_directory();
     // The large message brings a compaction, which leaves no record of any id.
     for (id, bytes) in (1..).zip([1, 2 << 20, 1]) {
-        let outbox = on_disk(folder.path()).unwrap();
+        let outbox = on_disk(directory.path()).unwrap();
         assert_eq!(outbox.push("a", "x".repeat(bytes)).unwrap(), id);
         assert_eq!(outbox.discard_all("a").unwrap(), 1);
     }

@@ -15,8 +15,8 @@ fn the_memory_store_conforms() {
 
 #[test]
 fn the_file_store_conforms() {
-    let folder = tempfile::tempdir().unwrap();
-    let open = || FileStore::open(folder.path().join("made/on/demand")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let open = || FileStore::open(directory.path().join("made/on/demand")).unwrap();
     let reopen = |store| {
         drop(store);
         open()

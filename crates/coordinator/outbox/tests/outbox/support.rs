@@ -12,10 +12,10 @@ use tempfile::TempDir;
 /// The default wait after a first failure.
 pub(crate) const BACKOFF: Duration = Duration::from_millis(200);
 
-/// Returns a folder in memory if the system has one, where a sync takes no time.
-pub(crate) fn new_folder() -> TempDir {
-    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-    folder.unwrap()
+/// Returns a directory in memory if the system has one, where a sync takes no time.
+pub(crate) fn new_directory() -> TempDir {
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    directory.unwrap()
 }
 
 pub(crate) fn config(order: Order, batch_messages: usize) -> Config {
@@ -33,9 +33,9 @@ pub(crate) fn filled(config: Config, count: u64) -> Outbox<u64> {
 }
 
 pub(crate) fn on_disk<M: Serialize + DeserializeOwned>(
-    folder: &Path,
+    directory: &Path,
 ) -> Result<Outbox<M, FileStore>, Error> {
-    Outbox::open(FileStore::open(folder)?, Config::default())
+    Outbox::open(FileStore::open(directory)?, Config::default())
 }
 
 pub(crate) fn ids<M>(batch: &Batch<M>) -> Vec<u64> {

@@ -90,12 +90,12 @@ async fn a_full_outbox_fails_no_write_and_a_dead_node_is_called_rarely() {
 #[tokio::test(start_paused = true)]
 async fn hints_on_disk_survive_a_restart() {
     let (network, mut nodes) = cluster(3, &Config::default());
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let store = MemoryStore::new();
     network.fail(&nodes[2], Fault::Down);
     for number in 0..20 {
         nodes.remove(0).stop().await;
-        let hints = FileStore::open(folder.path()).unwrap();
+        let hints = FileStore::open(directory.path()).unwrap();
         let setup = (Config::default(), members(0, 3));
         nodes.insert(0, start(&network, setup, store.clone(), hints));
         assert_eq!(nodes[0].hints_waiting(), usize::from(number > 0));

@@ -36,9 +36,9 @@ struct Certificates(TempDir);
 
 impl Certificates {
     fn new() -> Self {
-        let folder = TempDir::new().unwrap();
-        Authority::create(folder.path(), lifetime()).unwrap();
-        Self(folder)
+        let directory = TempDir::new().unwrap();
+        Authority::create(directory.path(), lifetime()).unwrap();
+        Self(directory)
     }
 
     fn issue(&self, identity: &str, hosts: &[&str], lifetime: Lifetime) -> PathBuf {
@@ -325,7 +325,7 @@ fn a_certificate_that_arrives_early_is_used_once_it_is_valid() {
 
 /// A root, an intermediate authority and the node `n1`, as other authorities have them.
 struct Foreign {
-    folder: TempDir,
+    directory: TempDir,
     root: String,
     intermediate: (String, Issuer<'static, KeyPair>),
 }
@@ -355,11 +355,11 @@ impl Foreign {
         let issuer = Issuer::new(params, key);
         let (params, key) = authority("intermediate", intermediate_s);
         let signed = params.signed_by(&key, &issuer).unwrap().pem();
-        let folder = TempDir::new().unwrap();
-        std::fs::write(folder.path().join("ca.crt"), &root).unwrap();
+        let directory = TempDir::new().unwrap();
+        std::fs::write(directory.path().join("ca.crt"), &root).unwrap();
         let intermediate = (signed, Issuer::new(params, key));
         Self {
-            folder,
+            directory,
             root,
             intermediate,
         }
@@ -374,7 +374,7 @@ impl Foreign {
         params.serial_number = Some(vec![0x8a, 0x0b].into());
         let (intermediate, issuer) = &self.intermediate;
         let chain = params.signed_by(&key, issuer).unwrap().pem() + intermediate;
-        let path = self.folder.path().join("n1.crt");
+        let path = self.directory.path().join("n1.crt");
         std::fs::write(path.with_extension("key"), key.serialize_pem()).unwrap();
         std::fs::write(&path, chain).unwrap();
         path
@@ -432,7 +432,7 @@ fn the_first_end_in_the_chain_counts() {
         let foreign = Foreign::new(root_s, intermediate_s);
         // Of the same name, but it has not signed the chain.
         let both = Foreign::new(1, 1).root + &foreign.root;
-        std::fs::write(foreign.folder.path().join("ca.crt"), both).unwrap();
+        std::fs::write(foreign.directory.path().join("ca.crt"), both).unwrap();
         let (guard, node) = of_node(foreign.issue("node", BOTH));
         let left = node.expires_in().unwrap().as_secs().cast_signed();
         assert!((left_s - 600..=left_s).contains(&left), "{problem}: {left}");

@@ -68,12 +68,12 @@ fn invalid_texts_are_refused_with_a_reason() {
 
 /// Returns the identity of a new certificate, as a node with these roles for DNS names sees it.
 fn certified(identity: &str, host: &str, roles: &[&str]) -> Option<String> {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let lifetime = Lifetime {
         now: SystemTime::now(),
         valid_for: Duration::from_secs(3_600),
     };
-    let authority = Authority::create(folder.path(), lifetime).unwrap();
+    let authority = Authority::create(directory.path(), lifetime).unwrap();
     let identity = identity.parse().unwrap();
     let issued = authority.issue(&identity, &[host.to_owned()], lifetime);
     let roles = roles.iter().map(|role| role.parse().unwrap()).collect();

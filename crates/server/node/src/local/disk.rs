@@ -14,14 +14,14 @@ impl NodeConfig {
             return None;
         }
 
-        let folder = path::absolute(&self.data_dir).ok()?;
-        free_bytes(folder.ancestors().find(|folder| folder.exists())?)
+        let directory = path::absolute(&self.data_dir).ok()?;
+        free_bytes(directory.ancestors().find(|directory| directory.exists())?)
     }
 }
 
 #[cfg(unix)]
-fn free_bytes(folder: &Path) -> Option<u64> {
-    let disk = rustix::fs::statvfs(folder).ok()?;
+fn free_bytes(directory: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(directory).ok()?;
     (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 

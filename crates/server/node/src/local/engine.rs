@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_storage::{
-    Durability, Engine, Error as StorageError, Family, FolderKind, LogEngine, LogOptions,
+    DirectoryKind, Durability, Engine, Error as StorageError, Family, LogEngine, LogOptions,
     MemoryEngine,
 };
 
@@ -26,8 +26,8 @@ pub(crate) fn open(config: &NodeConfig) -> Result<Arc<dyn Engine>, Error> {
     };
     let opened = match on_disk(config)? {
         None => return Ok(Arc::new(MemoryEngine::new(families))),
-        Some(FolderKind::Rocksdb) => open_rocksdb(config, families),
-        Some(FolderKind::Log) => {
+        Some(DirectoryKind::Rocksdb) => open_rocksdb(config, families),
+        Some(DirectoryKind::Log) => {
             // The stores flush or sync before they acknowledge a write.
             let options = LogOptions {
                 buffers_writes: true,
@@ -42,37 +42,37 @@ pub(crate) fn open(config: &NodeConfig) -> Result<Arc<dyn Engine>, Error> {
             })
         }
     };
-    opened.map_err(|error| Error::from(error).in_folder(&config.data_dir))
+    opened.map_err(|error| Error::from(error).in_directory(&config.data_dir))
 }
 
 /// Returns the on-disk engine to use, or `None` for data in memory. A store stays with the engine
 /// that has written it.
-fn on_disk(config: &NodeConfig) -> Result<Option<FolderKind>, Error> {
+fn on_disk(config: &NodeConfig) -> Result<Option<DirectoryKind>, Error> {
     let asked_for = match config.engine {
         EngineKind::Memory => return Ok(None),
         EngineKind::Auto => None,
-        EngineKind::Rocksdb => Some(FolderKind::Rocksdb),
-        EngineKind::Log => Some(FolderKind::Log),
+        EngineKind::Rocksdb => Some(DirectoryKind::Rocksdb),
+        EngineKind::Log => Some(DirectoryKind::Log),
     };
-    let found = FolderKind::of(&config.data_dir);
+    let found = DirectoryKind::of(&config.data_dir);
     let usual = if cfg!(feature = "rocksdb") {
-        FolderKind::Rocksdb
+        DirectoryKind::Rocksdb
     } else {
-        FolderKind::Log
+        DirectoryKind::Log
     };
 
     match (asked_for, found) {
         (Some(asked_for), Some(found)) if asked_for != found => {
-            let folder = config.data_dir.display();
+            let directory = config.data_dir.display();
             let asked_for = name(asked_for);
             let found = name(found);
             let reason = format!(
-                "is `{asked_for}`, but {folder} holds a store of `{found}`: set `{found}`, \
+                "is `{asked_for}`, but {directory} holds a store of `{found}`: set `{found}`, \
                  or choose another `data-dir`"
             );
             Err(ConfigError::new("engine", reason).into())
         }
-        (Some(FolderKind::Rocksdb), None) if !cfg!(feature = "rocksdb") => {
+        (Some(DirectoryKind::Rocksdb), None) if !cfg!(feature = "rocksdb") => {
             let reason = "is `rocksdb`, but this program was built without it: set `log`, or build it \
              with the feature `rocksdb`";
             Err(ConfigError::new("engine", reason).into())
@@ -81,10 +81,10 @@ fn on_disk(config: &NodeConfig) -> Result<Option<FolderKind>, Error> {
     }
 }
 
-fn name(engine: FolderKind) -> &'static str {
+fn name(engine: DirectoryKind) -> &'static str {
     match engine {
-        FolderKind::Rocksdb => "rocksdb",
-        FolderKind::Log => "log",
+        DirectoryKind::Rocksdb => "rocksdb",
+        DirectoryKind::Log => "log",
     }
 }
 
@@ -119,7 +119,7 @@ pub(crate) async fn rebuild(mut config: NodeConfig) -> Result<(), Error> {
     config.fit_memory();
     let work = move || match on_disk(&config)? {
         #[cfg(feature = "rocksdb")]
-        Some(FolderKind::Rocksdb) => {
+        Some(DirectoryKind::Rocksdb) => {
             let path = &config.data_dir;
             let options = rocks_options(&config);
             Ok(dynamokv_storage::RocksEngine::rebuild(
@@ -128,7 +128,7 @@ pub(crate) async fn rebuild(mut config: NodeConfig) -> Result<(), Error> {
                 &options,
             )?)
         }
-        Some(FolderKind::Log) => {
+        Some(DirectoryKind::Log) => {
             let path = &config.data_dir;
             let options = LogOptions::default();
             Ok(LogEngine::rebuild(path, Family::CLUSTER, &options)?)

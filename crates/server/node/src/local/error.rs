@@ -247,7 +247,7 @@ fn advice(error: &dynamokv_storage::Error) -> &'static str {
     match error {
         Storage::Unfinished { .. } => " (run `dynamokv restore` again)",
         Storage::Corrupted { .. } | Storage::DamagedMeta { .. } | Storage::MissingFamily { .. } => {
-            ", or empty the folder and start with `replace = \"former-self\"`, which fetches the \
+            ", or empty the directory and start with `replace = \"former-self\"`, which fetches the \
              data from the other replicas"
         }
         _ => "",
@@ -282,7 +282,7 @@ impl Error {
     }
 
     /// Adds the directory to errors of the store that do not name it.
-    pub(crate) fn in_folder(self, path: &Path) -> Self {
+    pub(crate) fn in_directory(self, path: &Path) -> Self {
         match self {
             Self::Storage(reason) if !reason.to_string().contains(&*path.to_string_lossy()) => {
                 Self::DataDir {
@@ -317,10 +317,12 @@ mod tests {
         let entry = "format".into();
         for (error, advice) in [
             (Storage::Unfinished { path }, "run `dynamokv restore` again"),
-            (Storage::DamagedMeta { entry }, "empty the folder"),
+            (Storage::DamagedMeta { entry }, "empty the directory"),
         ] {
             assert!(!error.to_string().contains(advice));
-            let told = Error::from(error).in_folder(Path::new("data")).to_string();
+            let told = Error::from(error)
+                .in_directory(Path::new("data"))
+                .to_string();
             assert!(told.contains(advice), "{told}");
         }
     }

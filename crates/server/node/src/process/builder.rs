@@ -45,7 +45,8 @@ type PauseClock = Arc<dyn Fn() -> Instant + Send + Sync>;
 
 impl Node {
     /// Returns a builder for a node of the cluster with this name. Without further settings, it is
-    /// a cluster of one, on a free port of loopback, with its data in the folder `dynamokv-data`.
+    /// a cluster of one, on a free port of loopback, with its data in the directory
+    /// `dynamokv-data`.
     ///
     /// Its log advises methods of [`Node`], where that of a server advises commands.
     pub fn embedded(cluster: impl Into<String>) -> NodeBuilder {
@@ -126,11 +127,11 @@ impl NodeBuilder {
         self
     }
 
-    /// Keeps the data in this folder, with RocksDB if it is built in, and otherwise in a log.
+    /// Keeps the data in this directory, with RocksDB if it is built in, and otherwise in a log.
     #[must_use]
-    pub fn in_folder(mut self, folder: impl Into<PathBuf>) -> Self {
+    pub fn in_directory(mut self, directory: impl Into<PathBuf>) -> Self {
         self.config.engine = EngineKind::Auto;
-        self.config.data_dir = folder.into();
+        self.config.data_dir = directory.into();
         self
     }
 

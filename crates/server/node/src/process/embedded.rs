@@ -212,7 +212,7 @@ impl Node {
 
             let start = || {
                 let mut next = template.again();
-                // The folder is the same, so the data of a former self cannot come back.
+                // The directory is the same, so the data of a former self cannot come back.
                 if is_damaged && !next.config.replaces_by_id() {
                     next.config.replace = Some(FORMER_SELF.to_owned());
                 }

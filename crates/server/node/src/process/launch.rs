@@ -15,7 +15,7 @@ use crate::local::config::FORMER_SELF;
 use crate::local::engine;
 use crate::local::memory::MemoryLimit;
 use crate::local::open_files::OpenFiles;
-use crate::recovery::copied_folder;
+use crate::recovery::copied_directory;
 use crate::{EngineKind, Error, Network, NodeBuilder};
 
 impl NodeBuilder {
@@ -125,11 +125,11 @@ impl NodeBuilder {
             config.replace.get_or_insert_with(|| FORMER_SELF.to_owned());
         }
 
-        let has_folder = !brought && config.engine != EngineKind::Memory;
-        let identity = has_folder.then(|| copied_folder::identity_of(&config.data_dir));
+        let has_directory = !brought && config.engine != EngineKind::Memory;
+        let identity = has_directory.then(|| copied_directory::identity_of(&config.data_dir));
         let around = Surroundings {
             engine,
-            folder_identity: identity.transpose()?,
+            directory_identity: identity.transpose()?,
             sync_mode: self.sync_mode,
             random_seed: self.random_seed,
             wall_clock: self.wall_clock,
@@ -142,7 +142,7 @@ impl NodeBuilder {
             if brought {
                 error
             } else {
-                error.in_folder(&config.data_dir)
+                error.in_directory(&config.data_dir)
             }
         })?;
 

@@ -29,7 +29,7 @@ pub(super) type Launch =
 ///
 /// #[tokio::main]
 /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
-///     let node = Node::embedded("shop").in_folder("data/n1").start().await?;
+///     let node = Node::embedded("shop").in_directory("data/n1").start().await?;
 ///     node.client().put("milk", "2 l").await?;
 ///     node.shutdown().await?;
 ///     Ok(())

@@ -28,7 +28,7 @@ use crate::process::service::Service;
 use crate::process::startup::{Surroundings, load_membership, open_store, start_gossip};
 use crate::process::tasks::{self, StopReason};
 use crate::recovery::quarantine::{self, LastStop};
-use crate::recovery::{copied_folder, engine_restart, power_loss, restart_ticket};
+use crate::recovery::{copied_directory, engine_restart, power_loss, restart_ticket};
 use crate::registers::catch_up;
 use crate::requests::data_path::DataPath;
 use crate::services::grpc::Services;
@@ -320,8 +320,8 @@ fn start(
     // Load what the previous start has saved.
     let (store, observers) = open_store(config, &around)?;
     power_loss::check(&store, config.durability)?;
-    let moved = match around.folder_identity {
-        Some(identity) => copied_folder::check(&store, identity)?,
+    let moved = match around.directory_identity {
+        Some(identity) => copied_directory::check(&store, identity)?,
         None => None,
     };
     let me = NodeId(store.options().node);

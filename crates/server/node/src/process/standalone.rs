@@ -51,7 +51,7 @@ impl Standalone {
         };
         let engine = engine::open(&config)?;
         unknown_loss::refuse(engine.as_ref(), &config)
-            .map_err(|error| error.in_folder(&config.data_dir))?;
+            .map_err(|error| error.in_directory(&config.data_dir))?;
         let store = Arc::new(RawStore::open(engine, options)?);
         let pauses = Arc::new(PauseDetector::default());
         pauses.set_clock(machine_clock());

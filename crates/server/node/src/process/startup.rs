@@ -32,7 +32,7 @@ pub struct Surroundings {
     /// Stores the data.
     pub engine: Arc<dyn Engine>,
     /// Tells the files of the engine from any copy of them; `None` if nothing does.
-    pub folder_identity: Option<u128>,
+    pub directory_identity: Option<u128>,
     /// What runs the fsyncs.
     pub sync_mode: SyncMode,
     /// Seed of all randomness. It must differ from start to start.

@@ -47,7 +47,7 @@ use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::cluster::migration;
 use crate::cluster::settings::{self, Metadata};
-use crate::recovery::copied_folder::Moved;
+use crate::recovery::copied_directory::Moved;
 use crate::recovery::restart_ticket::{self, Proof, Ticket};
 use crate::registers::{Registers, lost_votes};
 

@@ -132,7 +132,7 @@ impl Cluster {
         }
     }
 
-    /// Stops a node without warning, as `kill -9` does. It keeps its data, as in a folder.
+    /// Stops a node without warning, as `kill -9` does. It keeps its data, as in a directory.
     ///
     /// # Panics
     /// If the node does not run.

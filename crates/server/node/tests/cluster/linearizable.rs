@@ -367,11 +367,11 @@ async fn twenty_processes_never_hold_a_lock_twice_while_nodes_are_killed() {
     let seconds = std::env::var("LOCK_SECONDS").map_or(8, |seconds| seconds.parse().unwrap());
     // The test ends the holders. This limit ends them if the test is killed.
     let longest = (seconds + 600_u64).to_string();
-    let folder = tempfile::tempdir().unwrap();
-    let mut nodes = process::three(folder.path(), &[]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut nodes = process::three(directory.path(), &[]).await;
     let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
     create(addresses.clone()).await;
-    let journal = folder.path().join("journal");
+    let journal = directory.path().join("journal");
     let start = |holder: u32| {
         tokio::process::Command::new(process::program().with_file_name("lock"))
             .args(["--node", &addresses.join(","), "--seconds", &longest])

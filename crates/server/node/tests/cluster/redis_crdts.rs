@@ -140,15 +140,15 @@ async fn put_beside_set(node: &TestNode, redis: &mut Redis, key: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: needs redis-server; `make test` runs it"]
 async fn random_pipelines_get_the_replies_of_redis() {
-    let folder = TempDir::new().unwrap();
+    let directory = TempDir::new().unwrap();
     let _server = Command::new("redis-server")
         .args(["--port", "0", "--save", "", "--unixsocket", "socket"])
-        .current_dir(&folder)
+        .current_dir(&directory)
         .stdout(Stdio::null())
         .kill_on_drop(true)
         .spawn()
         .expect("redis-server does not start; run `scripts/setup.sh redis-server`");
-    let connect = || UnixStream::connect(folder.path().join("socket"));
+    let connect = || UnixStream::connect(directory.path().join("socket"));
     eventually("Redis listens", async || connect().await.is_ok()).await;
     let mut oracle = Redis::over(connect().await.unwrap());
 

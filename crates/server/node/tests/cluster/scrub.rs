@@ -66,16 +66,16 @@ async fn a_scrub_in_the_order_of_the_keys_leads_to_a_repair() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scrub_in_the_order_of_the_files_leads_to_a_repair() {
     for cache_mib in [0, 8] {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = LogEngine::open(folder.path(), Family::CLUSTER, &LogOptions::default());
+        let directory = tempfile::tempdir().unwrap();
+        let disk = LogEngine::open(directory.path(), Family::CLUSTER, &LogOptions::default());
         damage_is_repaired(Arc::new(disk.unwrap()), cache_mib).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_bit_in_the_log_is_mended_from_the_cache_without_another_replica() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = LogEngine::open(folder.path(), Family::CLUSTER, &LogOptions::default());
+    let directory = tempfile::tempdir().unwrap();
+    let disk = LogEngine::open(directory.path(), Family::CLUSTER, &LogOptions::default());
     let disk: Arc<dyn Engine> = Arc::new(disk.unwrap());
     let nodes = cluster_with(1, |_, config| {
         config.exchange_interval_ms = 50;
@@ -88,7 +88,7 @@ async fn a_changed_bit_in_the_log_is_mended_from_the_cache_without_another_repli
     client.put("key", value, b"").await.unwrap();
     let places = || {
         let mut places = Vec::new();
-        for entry in fs::read_dir(folder.path()).unwrap() {
+        for entry in fs::read_dir(directory.path()).unwrap() {
             let path = entry.unwrap().path();
             let content = fs::read(&path).unwrap_or_default();
             let mut windows = content.windows(value.len());

@@ -43,7 +43,7 @@ pub trait Keys: Default + 'static {
 pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
     let more = ["--engine", engine, "--durability", durability];
     let options = [K::OPTIONS, &more].concat();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut rng = SeededRng::new("DYNAMOKV_CRASH_SEED");
     let mut keys = K::default();
     let began = Instant::now();
@@ -52,10 +52,10 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
     let acknowledged = Arc::new(AtomicUsize::new(0));
     while killed < kills {
         if rng.one_in(6) {
-            kill_at_start(folder.path(), &options, &mut rng).await;
+            kill_at_start(directory.path(), &options, &mut rng).await;
             killed += 1;
         }
-        let mut node = start_and_check(folder.path(), &options, &mut keys).await;
+        let mut node = start_and_check(directory.path(), &options, &mut keys).await;
         let ending = Arc::new(AtomicBool::new(false));
         let mut writing = JoinSet::new();
         for writer in keys.writers() {
@@ -86,15 +86,15 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
             keys.take_back(done.unwrap());
         }
     }
-    start_and_check(folder.path(), &options, &mut keys).await;
+    start_and_check(directory.path(), &options, &mut keys).await;
     println!(
         "{killed} kills and {clean} clean stops, {acknowledged:?} writes acknowledged, in {:?}",
         began.elapsed()
     );
 }
 
-async fn start_and_check(folder: &Path, options: &[&str], keys: &mut impl Keys) -> Process {
-    let started = timeout(PATIENCE, Process::start(folder, options)).await;
+async fn start_and_check(directory: &Path, options: &[&str], keys: &mut impl Keys) -> Process {
+    let started = timeout(PATIENCE, Process::start(directory, options)).await;
     let node = started.expect("the node starts");
 
     let checked = timeout(PATIENCE, keys.check(&node)).await;
@@ -124,8 +124,8 @@ async fn write<K: Keys>(
     }
 }
 
-async fn kill_at_start(folder: &Path, options: &[&str], rng: &mut SeededRng) {
-    let machine = Machine::new(folder);
+async fn kill_at_start(directory: &Path, options: &[&str], rng: &mut SeededRng) {
+    let machine = Machine::new(directory);
     let mut child = spawn(&mut machine.command(options));
     tokio::time::sleep(rng.moment(100)).await;
     child.kill().await.unwrap();

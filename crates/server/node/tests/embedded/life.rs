@@ -70,12 +70,12 @@ async fn the_only_member_cannot_leave() {
     assert!(refusal.to_string().contains("only member"), "{refusal}");
 }
 
-fn single(folder: &Path) -> NodeBuilder {
+fn single(directory: &Path) -> NodeBuilder {
     let mut config = config("n1");
     config.single = true;
     config.listen = reserved_address();
     config.engine = EngineKind::Log;
-    config.data_dir = folder.to_owned();
+    config.data_dir = directory.to_owned();
     Node::builder(config).pause_clock(patient_clock())
 }
 
@@ -109,9 +109,9 @@ fn damage() -> Arc<Error> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shutdown_frees_the_folder_whatever_its_clients_hold() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = start(single(folder.path())).await;
+async fn a_shutdown_frees_the_directory_whatever_its_clients_hold() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(single(directory.path())).await;
     let client = node.client();
     let put = async || client.put("key", "value").await.is_ok();
     eventually("it is written", put).await;
@@ -124,15 +124,15 @@ async fn a_shutdown_frees_the_folder_whatever_its_clients_hold() {
     let _ = (&mut abandoned).now_or_never();
     node.shutdown().await.unwrap();
 
-    let node = start(single(folder.path())).await;
+    let node = start(single(directory.path())).await;
     assert!(!node.client().get("key").await.unwrap().is_empty());
     assert_stopped(&client.get("key").await.unwrap_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_and_watches_go_on_after_a_recovery() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = start(single(folder.path())).await;
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(single(directory.path())).await;
     let id = node.id();
     let client = node.client();
     let mut watch = client.watch("key");
@@ -156,15 +156,15 @@ async fn clients_and_watches_go_on_after_a_recovery() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_id_is_destroyed_recovers_in_place_of_its_former_self() {
-    let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let directories = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let seeds = [(); 3].map(|()| reserved_address());
-    let started = folders.iter().zip(&seeds).map(|(folder, address)| {
+    let started = directories.iter().zip(&seeds).map(|(directory, address)| {
         let mut config = config(address);
         config.bootstrap = true;
         config.listen.clone_from(address);
         config.seeds = seeds.to_vec();
         config.engine = EngineKind::Log;
-        config.data_dir = folder.path().to_owned();
+        config.data_dir = directory.path().to_owned();
         start(Node::builder(config).pause_clock(patient_clock()))
     });
     let mut nodes = join_all(started).await;
@@ -173,7 +173,7 @@ async fn a_node_whose_id_is_destroyed_recovers_in_place_of_its_former_self() {
     let client = node.client();
     client.put("key", "value").await.unwrap();
 
-    for file in folders[2].path().read_dir().unwrap() {
+    for file in directories[2].path().read_dir().unwrap() {
         let file = file.unwrap();
         let name = file.file_name().into_string().unwrap();
         if name.starts_with("log-") || name == "SYNCED" {
@@ -190,19 +190,19 @@ async fn a_node_whose_id_is_destroyed_recovers_in_place_of_its_former_self() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_does_not_recover_with_another_engine_than_it_was_given() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = start(single(folder.path()).engine(memory())).await;
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(single(directory.path()).engine(memory())).await;
 
     let reason = node.recover(damage()).await.err().unwrap();
     assert!(matches!(*reason, Error::Storage(_)));
-    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_runs_in_a_local_set() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let life = async {
-        let node = single(folder.path()).start().await.unwrap();
+        let node = single(directory.path()).start().await.unwrap();
         let created = node.create_linearizable_keyspace("locks", PATIENCE);
         created.await.unwrap();
         node.wait_until_next_may_go(PATIENCE).await.unwrap();
@@ -215,12 +215,12 @@ async fn a_node_runs_in_a_local_set() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_probes_are_answered_while_the_store_restarts() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let address = reserved_address();
     let mut config = config("n1");
     config.single = true;
     config.engine = EngineKind::Log;
-    config.data_dir = folder.path().to_owned();
+    config.data_dir = directory.path().to_owned();
     config.admin_listen = Some(address.clone());
     let node = Node::builder(config).start().await.unwrap();
 

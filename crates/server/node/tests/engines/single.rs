@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dynamokv::storage::engine::EVERYTHING;
-use dynamokv::storage::{Engine, Family, FolderKind, LogEngine};
-use dynamokv::storage::{open_folder, open_folder_read_only};
+use dynamokv::storage::{DirectoryKind, Engine, Family, LogEngine};
+use dynamokv::storage::{open_directory, open_directory_read_only};
 use dynamokv::{EngineKind, Error, NodeConfig, Restore};
 
 use crate::support::{TestNode, config, eventually, now_ms, set_keyspace};
@@ -45,7 +45,7 @@ fn restore(from: &Path, to: &Path, engine: EngineKind) -> Result<(), Error> {
 }
 
 fn objects(path: &Path) -> Vec<impl PartialEq + use<>> {
-    let engine: Box<dyn Engine> = open_folder_read_only(path).unwrap();
+    let engine: Box<dyn Engine> = open_directory_read_only(path).unwrap();
     let snapshot = engine.snapshot();
     let entries = snapshot.range(&Family::OBJECTS, EVERYTHING).unwrap();
     entries.map(Result::unwrap).collect()
@@ -53,21 +53,21 @@ fn objects(path: &Path) -> Vec<impl PartialEq + use<>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_node_reads_all_keys_with_any_engine_as_soon_as_it_is_ready() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut from = folder.path().join("first");
+    let directory = tempfile::tempdir().unwrap();
+    let mut from = directory.path().join("first");
     stopped(&from).await;
     for (engine, kind) in [
-        (EngineKind::Auto, FolderKind::Log),
+        (EngineKind::Auto, DirectoryKind::Log),
         #[cfg(feature = "rocksdb")]
-        (EngineKind::Rocksdb, FolderKind::Rocksdb),
-        (EngineKind::Log, FolderKind::Log),
+        (EngineKind::Rocksdb, DirectoryKind::Rocksdb),
+        (EngineKind::Log, DirectoryKind::Log),
     ] {
-        let to = folder.path().join(format!("{engine:?}"));
+        let to = directory.path().join(format!("{engine:?}"));
         restore(&from, &to, engine).unwrap();
-        assert_eq!(FolderKind::of(&to), Some(kind));
+        assert_eq!(DirectoryKind::of(&to), Some(kind));
         assert!(objects(&from) == objects(&to));
 
-        let disk = open_folder(&to, Family::CLUSTER).unwrap();
+        let disk = open_directory(&to, Family::CLUSTER).unwrap();
         let mut node = TestNode::try_start(single(), disk.into()).await.unwrap();
         eventually("it is ready", async || node.running().parts().is_ready()).await;
         assert_eq!(node.running().parts().partitions_without_vote(), 0);
@@ -81,9 +81,9 @@ async fn a_restored_node_reads_all_keys_with_any_engine_as_soon_as_it_is_ready()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_the_engine_that_fails_leaves_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let from = folder.path().join("from");
-    let to = folder.path().join("to");
+    let directory = tempfile::tempdir().unwrap();
+    let from = directory.path().join("from");
+    let to = directory.path().join("to");
     stopped(&from).await;
     let assert_refused = |engine, words| {
         let error = restore(&from, &to, engine).unwrap_err().to_string();
@@ -108,12 +108,12 @@ async fn a_change_of_the_engine_that_fails_leaves_nothing() {
 
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread")]
-async fn new_folders_are_private_and_existing_ones_keep_their_mode() {
+async fn new_directories_are_private_and_existing_ones_keep_their_mode() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     let mode = |path: &Path| fs::metadata(path).unwrap().mode() & 0o777;
-    let folder = tempfile::tempdir().unwrap();
-    let first = folder.path().join("data/first");
+    let directory = tempfile::tempdir().unwrap();
+    let first = directory.path().join("data/first");
     stopped(&first).await;
     assert_eq!(mode(&first), 0o700);
 
@@ -123,12 +123,12 @@ async fn new_folders_are_private_and_existing_ones_keep_their_mode() {
         #[cfg(feature = "rocksdb")]
         EngineKind::Rocksdb,
     ] {
-        let restored = folder.path().join(format!("{engine:?}"));
+        let restored = directory.path().join(format!("{engine:?}"));
         restore(&first, &restored, engine).unwrap();
         assert_eq!(mode(&restored), 0o700);
 
         fs::set_permissions(&restored, fs::Permissions::from_mode(0o750)).unwrap();
-        let disk = open_folder(&restored, Family::CLUSTER).unwrap();
+        let disk = open_directory(&restored, Family::CLUSTER).unwrap();
         assert_eq!(mode(&restored), 0o750);
 
         let snapshot = restored.with_extension("snapshot");

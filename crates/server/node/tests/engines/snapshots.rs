@@ -34,8 +34,8 @@ async fn put(client: &Client, key: &str, value: &str) -> Dot {
     client.own(key).await.values[0].clock.parse().unwrap()
 }
 
-fn snapshot_flag(folder: &Path) -> String {
-    format!("--snapshot-dir={}", folder.join("snapshots").display())
+fn snapshot_flag(directory: &Path) -> String {
+    format!("--snapshot-dir={}", directory.join("snapshots").display())
 }
 
 fn keys() -> impl Iterator<Item = String> {
@@ -45,9 +45,9 @@ fn keys() -> impl Iterator<Item = String> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_restored_node_uses_new_epochs_and_does_not_count_in_reads_until_refilled() {
-    let folder = tempfile::tempdir().unwrap();
-    let options = [&snapshot_flag(folder.path()), "--partitions=16"];
-    let mut nodes = three(folder.path(), &options).await;
+    let directory = tempfile::tempdir().unwrap();
+    let options = [&snapshot_flag(directory.path()), "--partitions=16"];
+    let mut nodes = three(directory.path(), &options).await;
     let mut epochs = BTreeSet::new();
     for key in keys() {
         epochs.insert(put(&nodes[1].client(), &key, "old").await.actor.epoch);
@@ -60,7 +60,7 @@ async fn a_restored_node_uses_new_epochs_and_does_not_count_in_reads_until_refil
     put(&nodes[0].client(), "later", "new").await;
     let before = nodes[1].client().status().await.generation;
 
-    let data = folder.path().join("n2");
+    let data = directory.path().join("n2");
     nodes[1].kill().await;
     std::fs::remove_dir_all(&data).unwrap();
     restore(&made, &data, None).unwrap();
@@ -154,8 +154,8 @@ fn usual_engine(path: &Path) -> Arc<dyn Engine> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_node_is_refused_if_its_snapshot_has_expired_meanwhile() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
     let open = |name: &str| usual_engine(&path(name));
     let nodes = cluster(3).await;
     let mut fourth = config("n4");
@@ -195,9 +195,9 @@ async fn a_restored_node_is_refused_if_its_snapshot_has_expired_meanwhile() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn restoring_all_members_makes_a_new_cluster_with_the_same_data() {
-    let folder = tempfile::tempdir().unwrap();
-    let options = [&snapshot_flag(folder.path()), "--partitions=16"];
-    let mut nodes = three(folder.path(), &options).await;
+    let directory = tempfile::tempdir().unwrap();
+    let options = [&snapshot_flag(directory.path()), "--partitions=16"];
+    let mut nodes = three(directory.path(), &options).await;
     let mut made = Vec::new();
     for key in keys() {
         put(&nodes[0].client(), &key, "kept").await;
@@ -217,7 +217,7 @@ async fn restoring_all_members_makes_a_new_cluster_with_the_same_data() {
     // The first node of the old cluster continues to run, and must not join the new one.
     let mut restored: Vec<Process> = Vec::new();
     for (n, from) in made.iter().enumerate() {
-        let to = folder.path().join(format!("restored-{n}"));
+        let to = directory.path().join(format!("restored-{n}"));
         restore(from, &to, Some(0xc0_ffee)).unwrap();
         let seed = restored
             .first()
@@ -251,9 +251,9 @@ async fn restoring_all_members_makes_a_new_cluster_with_the_same_data() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn errors_of_snapshots_and_restores_name_the_cause() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("n1");
-    let snapshots = folder.path().join("snapshots");
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("n1");
+    let snapshots = directory.path().join("snapshots");
     let mut node = Process::start(&data, &["--bootstrap"]).await;
     let refused = snapshot(&node.client(), "a").await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
@@ -273,7 +273,7 @@ async fn errors_of_snapshots_and_restores_name_the_cause() {
     assert_eq!(refused.code(), Code::FailedPrecondition);
     assert!(refused.message().contains("exists already"), "{refused}");
 
-    let to = folder.path().join("to");
+    let to = directory.path().join("to");
     let own = client.status().await.cluster_id;
     let own = u64::from_str_radix(&own, 16).unwrap();
     for (from, to, new_cluster, reasons) in [

@@ -28,7 +28,7 @@ async fn keeps_its_writes_over_kills(open: impl Fn(usize) -> Arc<dyn Engine>) {
     nodes[0].kill().await;
 
     for (number, node) in (1..).zip(&mut nodes) {
-        // The engine must release its folder before that is opened again.
+        // The engine must release its directory before that is opened again.
         node.replace_disk(memory());
         node.replace_disk(open(number));
         node.restart().await.unwrap();
@@ -61,9 +61,9 @@ async fn a_cluster_in_memory_keeps_its_writes_over_kills() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_on_logs_keeps_its_writes_over_kills() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     keeps_its_writes_over_kills(|number| {
-        let path = folder.path().join(number.to_string());
+        let path = directory.path().join(number.to_string());
         Arc::new(LogEngine::open(path.as_path(), Family::CLUSTER, &Default::default()).unwrap())
     })
     .await;
@@ -74,9 +74,9 @@ async fn a_cluster_on_logs_keeps_its_writes_over_kills() {
 async fn a_cluster_on_rocksdb_keeps_its_writes_over_kills() {
     use dynamokv::storage::RocksEngine;
 
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     keeps_its_writes_over_kills(|number| {
-        let path = folder.path().join(number.to_string());
+        let path = directory.path().join(number.to_string());
         Arc::new(RocksEngine::open(path.as_path(), Family::CLUSTER, &Default::default()).unwrap())
     })
     .await;

@@ -31,7 +31,7 @@ const EXCUSED: &[(&str, &str)] = &[
     ("cli/src/command/transfers.rs", "tell"),
     ("cli/src/view/change.rs", "subject"),
     ("server/http/src/schemas.rs", "with_schemas"),
-    ("server/node/src/local/error.rs", "in_folder"),
+    ("server/node/src/local/error.rs", "in_directory"),
     (
         "server/node/src/requests/crdt/additions.rs",
         "without_advice",

@@ -177,8 +177,8 @@ fn parse(args: &[&str]) -> Result<dynamokv::settings::Loaded<NodeConfig>, Error>
 fn the_flags_are_sound_and_win_over_the_file() {
     cli::flags::<NodeConfig>(Command::new("node")).debug_assert();
     cli::flags::<GatewayConfig>(Command::new("gateway")).debug_assert();
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("node.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("node.toml");
     std::fs::write(&path, "replicas = 5\nread-quorum = 3\nbootstrap = true\n").unwrap();
     let config = ["--config", path.to_str().unwrap()];
     let more = |more: &[&str]| parse(&[&config[..], more].concat());

@@ -1,7 +1,7 @@
 //! What operators meet: settings, metrics, reported problems, failing disks and signals.
 
 mod configuration;
-mod copied_folders;
+mod copied_directories;
 mod disk_faults;
 mod full_disk;
 mod health;

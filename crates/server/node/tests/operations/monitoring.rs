@@ -166,8 +166,8 @@ async fn the_metrics_page_and_the_dashboard_match_the_metrics() {
         HEADING.to_owned() + &rows.collect::<String>()
     };
     let tables = table(&of_node) + GATEWAY_METRICS + &table(&of_gateway);
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let path = folder.join("../../../docs/reference/metrics.md");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let path = directory.join("../../../docs/reference/metrics.md");
     let expected = format!("{METRICS_INTRODUCTION}{tables}");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &expected).unwrap();
@@ -188,7 +188,7 @@ async fn the_metrics_page_and_the_dashboard_match_the_metrics() {
         known.extend(endings.iter().map(|ending| format!("{name}{ending}")));
     }
     let dashboard =
-        std::fs::read_to_string(folder.join("../../../deploy/grafana/dynamokv.json")).unwrap();
+        std::fs::read_to_string(directory.join("../../../deploy/grafana/dynamokv.json")).unwrap();
     let dashboard: serde_json::Value = serde_json::from_str(&dashboard).unwrap();
     let mut named = BTreeSet::new();
     for panel in dashboard["panels"].as_array().unwrap() {
@@ -212,13 +212,13 @@ fn metrics_in(expression: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_request_id_is_in_the_logs_of_every_node_involved() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let flags = [
         "--engine=memory",
         "--log=warn,dynamokv_rpc=debug",
         "--log-json",
     ];
-    let nodes = three_on(Machine::with_log, folder.path(), &flags).await;
+    let nodes = three_on(Machine::with_log, directory.path(), &flags).await;
 
     let put = |id: Option<&'static str>| {
         let mut request = tonic::Request::new(PutRequest {

@@ -17,8 +17,8 @@ const ATTEMPT: Duration = Duration::from_secs(1);
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_write_delayed_by_a_suspended_node_brings_no_deleted_key_back() {
-    let folder = tempfile::tempdir().unwrap();
-    let nodes = three(folder.path(), &["--engine", "memory"]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = three(directory.path(), &["--engine", "memory"]).await;
     let suspended = nodes[2].client();
     let other = nodes[0].client();
     suspended.put("before", "v", b"").await.unwrap();
@@ -68,10 +68,10 @@ async fn a_write_delayed_by_a_suspended_node_brings_no_deleted_key_back() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn after_a_pause_reads_are_served_and_late_writes_are_told_so() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [web, admin] = [(); 2].map(|()| reserved_address());
     let flags = ["--single", "--http-listen", &web, "--admin-listen", &admin];
-    let nodes = [Process::start(folder.path(), &flags).await];
+    let nodes = [Process::start(directory.path(), &flags).await];
     await_members(&nodes).await;
     let [node] = &nodes;
     let grpc = node.client();
@@ -110,8 +110,8 @@ async fn after_a_pause_reads_are_served_and_late_writes_are_told_so() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_suspended_node_costs_the_client_no_request() {
-    let folder = tempfile::tempdir().unwrap();
-    let nodes = three(folder.path(), &["--engine", "memory"]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = three(directory.path(), &["--engine", "memory"]).await;
     let seeds = nodes.iter().map(|node| node.address.clone());
     let client = Client::connect(seeds).await.unwrap();
     let writing = {

@@ -14,14 +14,14 @@ fn key(n: usize) -> String {
     format!("key-{n}")
 }
 
-/// Starts three members with data. Returns them and the folder of the third.
-async fn written(folder: &Path) -> (Vec<Process>, PathBuf) {
-    let nodes = three(folder, &["--exchange-interval-ms=200"]).await;
+/// Starts three members with data. Returns them and the directory of the third.
+async fn written(directory: &Path) -> (Vec<Process>, PathBuf) {
+    let nodes = three(directory, &["--exchange-interval-ms=200"]).await;
     for n in 0..KEYS {
         nodes[0].client().put(&key(n), "v", b"").await.unwrap();
     }
     all_copies_are_read(&nodes[0]).await;
-    (nodes, folder.join("n3"))
+    (nodes, directory.join("n3"))
 }
 
 /// Reads each key with an answer of every owner.
@@ -39,8 +39,8 @@ async fn all_copies_are_read(node: &Process) {
 }
 
 /// Changes a byte in the middle of the greatest file with this ending.
-fn damage(folder: &Path, ending: &str) {
-    let files = std::fs::read_dir(folder).unwrap();
+fn damage(directory: &Path, ending: &str) {
+    let files = std::fs::read_dir(directory).unwrap();
     let files = files.map(|file| file.unwrap().path());
     let file = files
         .filter(|file| file.extension().is_some_and(|end| end == ending))
@@ -52,8 +52,8 @@ fn damage(folder: &Path, ending: &str) {
     std::fs::write(file, bytes).unwrap();
 }
 
-fn verify(folder: &Path) -> VerifyReport {
-    let engine = RocksEngine::open_read_only(folder, &RocksOptions::default()).unwrap();
+fn verify(directory: &Path) -> VerifyReport {
+    let engine = RocksEngine::open_read_only(directory, &RocksOptions::default()).unwrap();
     ObjectStore::verify(&engine).unwrap()
 }
 
@@ -67,8 +67,8 @@ async fn start(node: &Process) -> Option<(u64, bool)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_synced_writes_are_reported_and_refilled() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut nodes, third) = written(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (mut nodes, third) = written(directory.path()).await;
     for node in &mut nodes {
         node.kill().await;
     }
@@ -99,8 +99,8 @@ async fn lost_synced_writes_are_reported_and_refilled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_table_is_replaced_while_the_others_answer() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut nodes, third) = written(folder.path()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (mut nodes, third) = written(directory.path()).await;
     // A start writes the content of the log into tables.
     nodes[2].kill().await;
     nodes[2].restart().await;

@@ -31,9 +31,9 @@ async fn takes_writes_again(options: &'static [&'static str]) {
         return;
     }
 
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let options = [options, &["--memory-mib=4", "--cache-mib=0"]].concat();
-    let mut node = Process::start(folder.path(), &options).await;
+    let mut node = Process::start(directory.path(), &options).await;
     // The node has a port now, and keeps its address after a restart.
     node.terminate().await;
     node.restart_with(&options).await;

@@ -10,7 +10,7 @@ mod damaged;
 #[cfg(target_os = "linux")]
 mod descriptors;
 #[cfg(target_os = "linux")]
-mod folders;
+mod directories;
 #[cfg(target_os = "linux")]
 mod mounted;
 mod processes;

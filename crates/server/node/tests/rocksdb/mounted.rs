@@ -219,7 +219,7 @@ async fn a_node_recovers_after_another_process_has_filled_the_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_error_for_a_read_only_folder_says_what_to_check() {
+async fn the_error_for_a_read_only_directory_says_what_to_check() {
     let Some(disk) = Tmpfs::mount(SIZE).await else {
         return;
     };

@@ -79,8 +79,8 @@ async fn write(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_killed_under_load_gets_every_acknowledged_write_without_reads() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut nodes = three(folder.path(), &[]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut nodes = three(directory.path(), &[]).await;
     let writers = Writers::start(&nodes, 6);
     writers.go_on(1, 150).await;
     nodes[1].kill().await;
@@ -108,8 +108,8 @@ async fn a_node_killed_under_load_gets_every_acknowledged_write_without_reads() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_killed_at_once_restart_with_every_acknowledged_write() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut nodes = three(folder.path(), &[]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut nodes = three(directory.path(), &[]).await;
     let writers = Writers::start(&nodes, 3);
     writers.go_on(1, 150).await;
     for node in &mut nodes {
@@ -134,8 +134,8 @@ async fn three_nodes_killed_at_once_restart_with_every_acknowledged_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sigterm_stops_a_node_cleanly() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut nodes = three(folder.path(), &[]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut nodes = three(directory.path(), &[]).await;
     nodes[0].client().put("k", "v", b"").await.unwrap();
     for node in &mut nodes {
         assert!(node.terminate().await.success());
@@ -156,9 +156,9 @@ async fn sigterm_stops_a_node_cleanly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn errors_name_wrong_options_files_and_folders() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("node.toml");
+async fn errors_name_wrong_options_files_and_directories() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("node.toml");
     std::fs::write(&file, "listen = \"127.0.0.1:0\"\nreplicaz = 3\n").unwrap();
     let said = refusal(&["--config", file.to_str().unwrap()]).await;
     assert!(
@@ -175,7 +175,7 @@ async fn errors_name_wrong_options_files_and_folders() {
     let said = refusal(&["--no-such-option"]).await;
     assert!(said.contains("--no-such-option"), "{said}");
 
-    let used = folder.path().join("used");
+    let used = directory.path().join("used");
     let node = Process::start(&used, &["--bootstrap"]).await;
     let said = refusal(&[
         "--data-dir",
@@ -185,7 +185,7 @@ async fn errors_name_wrong_options_files_and_folders() {
     ])
     .await;
     assert!(said.contains("in use"), "{said}");
-    let other = folder.path().join("other");
+    let other = directory.path().join("other");
     let said = refusal(&[
         "--data-dir",
         other.to_str().unwrap(),
@@ -198,9 +198,9 @@ async fn errors_name_wrong_options_files_and_folders() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_raw_service_separates_column_families_and_survives_a_kill() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let options = ["--standalone", "--families", "users,orders"];
-    let mut node = Process::start(folder.path(), &options).await;
+    let mut node = Process::start(directory.path(), &options).await;
     let connect = |address: &str| {
         RawKvClient::new(
             Channel::from_shared(format!("http://{address}"))

@@ -198,8 +198,8 @@ async fn the_authority_is_replaced_and_no_request_fails() {
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn a_cluster_under_load_changes_over_node_by_node() {
     let certificates = Certificates::new();
-    let folder = tempfile::tempdir().unwrap();
-    let mut nodes = three(folder.path(), &[]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut nodes = three(directory.path(), &[]).await;
     let addresses = nodes.iter().map(|node| node.address.clone()).collect();
     let shop = with_certificate(&certificates.issue("shop write"), TlsMode::Optional);
     let admin = with_certificate(&certificates.issue("admin operate"), TlsMode::Optional);

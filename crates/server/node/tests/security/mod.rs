@@ -35,9 +35,9 @@ struct Certificates(TempDir);
 
 impl Certificates {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        Authority::create(folder.path(), lifetime(10 * DAY)).unwrap();
-        Self(folder)
+        let directory = tempfile::tempdir().unwrap();
+        Authority::create(directory.path(), lifetime(10 * DAY)).unwrap();
+        Self(directory)
     }
 
     fn issue(&self, identity: &str) -> PathBuf {

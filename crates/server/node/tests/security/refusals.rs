@@ -19,9 +19,11 @@ use super::support::{eventually, http};
 use super::*;
 
 /// Starts a node in a process of its own, whose log is in a file.
-async fn start_logged(folder: &Path, more: &[&str]) -> Process {
+async fn start_logged(directory: &Path, more: &[&str]) -> Process {
     let flags = [&["--single", "--log=debug,h2=info,hyper=info"], more].concat();
-    Machine::with_log(&folder.join("data")).start(&flags).await
+    Machine::with_log(&directory.join("data"))
+        .start(&flags)
+        .await
 }
 
 async fn says(node: &Process, who: &str, reason: &str) {
@@ -31,9 +33,9 @@ async fn says(node: &Process, who: &str, reason: &str) {
 
 /// A certificate that signed itself.
 fn self_signed(certificates: &Certificates) -> ClientSecurity {
-    let folder = certificates.0.path();
+    let directory = certificates.0.path();
     let key = KeyPair::generate().unwrap();
-    let path = folder.join("self.crt");
+    let path = directory.join("self.crt");
     let signed = CertificateParams::new(Vec::new())
         .unwrap()
         .self_signed(&key);
@@ -59,9 +61,9 @@ fn trusting_too(certificate: &Path, ours: &Certificates, authority: &str) -> Cli
 async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
     let ours = Certificates::new();
     let foreign = Certificates::new();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let own = ours.issue("n1 node");
-    let node = start_logged(folder.path(), &["--tls-cert", own.to_str().unwrap()]).await;
+    let node = start_logged(directory.path(), &["--tls-cert", own.to_str().unwrap()]).await;
     let address = &node.address;
     let shop = ours.client("shop write");
     eventually("the node serves", async || {
@@ -142,8 +144,8 @@ async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
     assert!(error.contains(reason), "{error}");
     says(&node, "wrong role", reason).await;
 
-    let folder = tempfile::tempdir().unwrap();
-    let plain = start_logged(folder.path(), &[]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let plain = start_logged(directory.path(), &[]).await;
     let error = try_connect(&shop, &plain.address).await.unwrap_err();
     assert!(error.to_string().contains("does not use TLS"), "{error}");
     says(&plain, "client with TLS", "client uses TLS").await;
@@ -153,7 +155,7 @@ async fn bad_certificates_are_refused_with_a_reason_on_both_sides() {
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
     let certificates = Certificates::new();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let own = certificates.issue("n1 node");
     // Metrics are read without TLS here.
     let settings = [
@@ -164,7 +166,7 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
         "--admin-listen",
         "127.0.0.1:0",
     ];
-    let node = start_logged(folder.path(), &settings).await;
+    let node = start_logged(directory.path(), &settings).await;
     let operator = certificates.client("operator operate");
     let mut admin = raw(&operator, &node.address).admin();
     let mut create = async |valid_for_s| {
@@ -280,8 +282,8 @@ async fn bad_tokens_are_refused_with_a_reason_and_no_secret_is_shown() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: needs processes; `make test` runs it"]
 async fn the_keyspace_that_a_redis_client_creates_is_in_the_audit_log() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = start_logged(folder.path(), &["--redis-listen", "127.0.0.1:0"]).await;
+    let directory = tempfile::tempdir().unwrap();
+    let node = start_logged(directory.path(), &["--redis-listen", "127.0.0.1:0"]).await;
     says(&node, "start", "listening for Redis").await;
     let log = node.log();
     let line = log

@@ -12,7 +12,7 @@ use super::*;
 
 /// An authority that writes any key usage.
 struct Foreign {
-    folder: TempDir,
+    directory: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
@@ -22,13 +22,13 @@ impl Foreign {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
 
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("ca.crt"), issuer.pem()).unwrap();
-        Self { folder, issuer }
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("ca.crt"), issuer.pem()).unwrap();
+        Self { directory, issuer }
     }
 
     fn path(&self, role: &str) -> PathBuf {
-        self.folder.path().join(format!("{role}.crt"))
+        self.directory.path().join(format!("{role}.crt"))
     }
 
     /// Writes the files for a role, and returns the certificate as DER.

@@ -1,4 +1,4 @@
-//! A real Redis, on a socket in a temporary folder.
+//! A real Redis, on a socket in a temporary directory.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -24,13 +24,13 @@ impl Drop for Process {
 pub(crate) struct Server {
     stream: UnixStream,
     _process: Process,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Server {
     pub(crate) fn start() -> Self {
-        let folder = TempDir::new().unwrap();
-        let socket = folder.path().join("socket");
+        let directory = TempDir::new().unwrap();
+        let socket = directory.path().join("socket");
         let process = Command::new("redis-server")
             .args([
                 "--port",
@@ -42,7 +42,7 @@ impl Server {
                 "--unixsocket",
             ])
             .arg(&socket)
-            .current_dir(&folder)
+            .current_dir(&directory)
             .stdout(Stdio::null())
             .spawn()
             .map(Process)
@@ -59,7 +59,7 @@ impl Server {
         Self {
             stream,
             _process: process,
-            _folder: folder,
+            _directory: directory,
         }
     }
 

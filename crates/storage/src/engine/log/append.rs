@@ -201,7 +201,7 @@ impl Core {
         head.begin_sync();
         drop(head);
 
-        // Sync them without the lock of the head, and the folder too if it has new files.
+        // Sync them without the lock of the head, and the directory too if it has new files.
         let name = || self.descriptors.open(|files| files.sync());
         let synced = segments
             .iter()
@@ -283,7 +283,7 @@ impl Core {
         loop {
             let first = self.head.lock().complete.first().cloned();
             let Some(complete) = first.filter(|first| first.segment.number <= last) else {
-                return self.sync_folder();
+                return self.sync_directory();
             };
             let segment = &complete.segment;
             let steps = &complete.steps;
@@ -298,7 +298,7 @@ impl Core {
     }
 
     /// Makes the names of the index files and the file `SYNCED` durable.
-    pub(super) fn sync_folder(&self) -> Result<()> {
+    pub(super) fn sync_directory(&self) -> Result<()> {
         let syncing = self.syncing.lock();
         self.refuse_if_failed()?;
         // This sync may get the only report that the name of a segment was not written, so a

@@ -5,13 +5,13 @@ use std::io;
 use std::path::Path;
 
 use super::Core;
-use super::disk::{self, Folder};
+use super::disk::{self, Directory};
 use super::files::Files;
 use super::position::Position;
 use super::record;
 use super::segment;
 use super::step::{Encoding, Step};
-use crate::engine::folder::private_folder;
+use crate::engine::directory::private_directory;
 use crate::{Error, Result};
 
 impl Core {
@@ -37,10 +37,10 @@ impl Core {
         })
     }
 
-    /// Creates the folder with links to the segments before `next`, and a new segment `next` to
+    /// Creates the directory with links to the segments before `next`, and a new segment `next` to
     /// which the copy can write.
     fn link(&self, path: &Path, oldest: u32, next: u32) -> io::Result<()> {
-        private_folder().create(path)?;
+        private_directory().create(path)?;
         let segments = self.index.read().view.segments.clone();
         let files = &self.descriptors.files;
         for (number, _) in segments.range(..next) {
@@ -62,8 +62,8 @@ impl Core {
         };
         record::write(&mut records, start, [mark].into_iter(), Encoding::Long);
 
-        // Make it durable, with the folder and the folder's own name.
-        let copy = Folder::open(path)?;
+        // Make it durable, with the directory and the directory's own name.
+        let copy = Directory::open(path)?;
         let file = copy.create(&segment::log_name(next))?;
         file.write_at(&records, 0)?;
         file.sync()?;
@@ -71,6 +71,6 @@ impl Core {
         let parent = path
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty());
-        disk::sync_folder(parent.unwrap_or(Path::new(".")))
+        disk::sync_directory(parent.unwrap_or(Path::new(".")))
     }
 }

@@ -10,17 +10,17 @@ use super::files::{Files, LogFile};
 use crate::engine::free_space;
 use crate::waiting::{self, Forecast};
 
-pub(super) use crate::engine::folder::{create_folder, sync_folder};
+pub(super) use crate::engine::directory::{create_directory, sync_directory};
 
-/// A folder of the operating system.
-pub(super) struct Folder {
+/// A directory of the operating system.
+pub(super) struct Directory {
     path: PathBuf,
     /// Stays open, so that a sync needs no free descriptor.
     handle: fs::File,
     reads: Arc<Reads>,
 }
 
-impl Folder {
+impl Directory {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         Ok(Self {
             path: path.into(),
@@ -34,7 +34,7 @@ impl Folder {
     }
 }
 
-impl Files for Folder {
+impl Files for Directory {
     fn list(&self) -> io::Result<Vec<String>> {
         let names = fs::read_dir(&self.path)?.map(|entry| Ok(entry?.file_name()));
         let names = names.filter_map(|name| name.map(|name| name.into_string().ok()).transpose());
@@ -50,7 +50,7 @@ impl Files for Folder {
     fn open(&self, name: &str) -> io::Result<Arc<dyn LogFile>> {
         let mut options = fs::OpenOptions::new();
         let file = options.read(true).write(true).open(self.path.join(name));
-        // A folder without write permission can still be opened for reading.
+        // A directory without write permission can still be opened for reading.
         let file = match file {
             Err(error) if is_read_only(&error) => fs::File::open(self.path.join(name)),
             file => file,

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The files of one folder, by name.
+/// The files of one directory, by name.
 pub trait Files: Send + Sync + 'static {
     /// Lists all files.
     ///
@@ -30,8 +30,8 @@ pub trait Files: Send + Sync + 'static {
     /// Free bytes on the disk; `None` if that is unknown.
     fn free_bytes(&self) -> Option<u64>;
 
-    /// Links a file, which no longer changes, into the folder `to` under the same name. Copies it
-    /// if the folders are on different disks.
+    /// Links a file, which no longer changes, into the directory `to` under the same name. Copies
+    /// it if the directories are on different disks.
     fn link(&self, name: &str, to: &Path) -> io::Result<()>;
 }
 

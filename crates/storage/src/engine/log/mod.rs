@@ -118,8 +118,8 @@ impl Default for LogOptions {
     }
 }
 
-/// A log-structured engine in pure Rust, in a folder of its own. Its index of all keys is in memory
-/// and takes about 50 bytes for each, plus the key.
+/// A log-structured engine in pure Rust, in a directory of its own. Its index of all keys is in
+/// memory and takes about 50 bytes for each, plus the key.
 ///
 /// Writes are cheap. Reading a value that the operating system has not cached costs one disk
 /// access. The same holds for each step of an iteration, since values are stored in the order of
@@ -134,7 +134,7 @@ struct Core {
     path: PathBuf,
     descriptors: Arc<Descriptors>,
     options: LogOptions,
-    /// Locks the folder while it is open.
+    /// Locks the directory while it is open.
     _lock: Option<FileLock>,
     index: RwLock<Index>,
     /// Lock order: `scrub`, `upkeep`, `syncing` or `turn`, `head`, `index`.

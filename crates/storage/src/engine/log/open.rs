@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::disk::Folder;
+use super::disk::Directory;
 use super::files::{self, Files, LogFile};
 use super::head::{Complete, Head};
 use super::keeper::Keeper;
@@ -23,11 +23,11 @@ use crate::engine::free_space::FreeSpaceGuard;
 use crate::engine::{Family, Loss, draft};
 use crate::{Error, Result};
 
-/// Locked by the process that has the folder open.
+/// Locked by the process that has the directory open.
 const LOCK: &str = "LOCK";
 
 impl LogEngine {
-    /// Opens the log in the folder `path`, which is created if there is none.
+    /// Opens the log in the directory `path`, which is created if there is none.
     ///
     /// # Errors
     /// [`Error::InUse`] if another process has it open, [`Error::NotWritable`],
@@ -41,7 +41,7 @@ impl LogEngine {
         let path = path.as_ref();
         draft::go_on(path)?;
         let lock = lock(path)?;
-        let files = Arc::new(Folder::open(path).map_err(|error| failed(path, &error))?);
+        let files = Arc::new(Directory::open(path).map_err(|error| failed(path, &error))?);
         Self::start(path.into(), Some(lock), files, families, options)
     }
 
@@ -57,8 +57,8 @@ impl LogEngine {
         Self::start(PathBuf::new(), None, files, families, options)
     }
 
-    /// Opens the log in `path` for reading, with all its families. Changes nothing in the folder;
-    /// writes fail. No other process should have it open.
+    /// Opens the log in `path` for reading, with all its families. Changes nothing in the
+    /// directory; writes fail. No other process should have it open.
     ///
     /// # Errors
     /// [`Error::NoStore`] if there is none, or [`Error::Engine`].
@@ -67,7 +67,7 @@ impl LogEngine {
         if !Self::is_in(path) {
             return Err(Error::NoStore { path: path.into() });
         }
-        let files = Arc::new(Folder::open(path).map_err(|error| failed(path, &error))?);
+        let files = Arc::new(Directory::open(path).map_err(|error| failed(path, &error))?);
         let found = Found::read(files, []).map_err(|error| failed(path, &error))?;
         let Some(last) = found.replay.index.view.segments.values().last().cloned() else {
             return Err(Error::NoStore { path: path.into() });
@@ -84,10 +84,10 @@ impl LogEngine {
         })
     }
 
-    /// Returns whether the folder has a log of this engine.
+    /// Returns whether the directory has a log of this engine.
     #[must_use]
     pub fn is_in(path: impl AsRef<Path>) -> bool {
-        let names = Folder::open(path.as_ref()).and_then(|folder| folder.list());
+        let names = Directory::open(path.as_ref()).and_then(|directory| directory.list());
         let names = names.unwrap_or_default();
         names.iter().any(|name| {
             segment::number_of_log(name)
@@ -181,7 +181,7 @@ fn lock(path: &Path) -> Result<FileLock> {
         path: path.into(),
         reason: error.to_string().into(),
     };
-    super::disk::create_folder(path).map_err(not_writable)?;
+    super::disk::create_directory(path).map_err(not_writable)?;
     let file = File::create(path.join(LOCK)).map_err(not_writable)?;
     match FileLock::try_new(file) {
         Ok(lock) => Ok(lock),

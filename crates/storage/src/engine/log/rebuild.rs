@@ -70,7 +70,7 @@ impl Core {
 
         // The damaged segments get an index file of their readable records.
         self.write_indexes()?;
-        self.sync_folder()
+        self.sync_directory()
     }
 }
 
@@ -82,7 +82,7 @@ impl LogEngine {
     ///
     /// # Errors
     /// [`Error::Corrupted`] if entries of [`Family::META`] are damaged, which have no other copy:
-    /// empty the folder, or restore it from a snapshot. Otherwise the errors of
+    /// empty the directory, or restore it from a snapshot. Otherwise the errors of
     /// [`open`](Self::open) and of a write.
     pub fn rebuild(
         path: impl AsRef<Path>,

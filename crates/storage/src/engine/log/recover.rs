@@ -1,4 +1,4 @@
-//! Reads the log in a folder without changing anything.
+//! Reads the log in a directory without changing anything.
 //!
 //! Segments with an index file were synced completely. Later ones are read record by record. Their
 //! newest mark and the file `SYNCED` tell how far the log was synced. Damage before that point is a

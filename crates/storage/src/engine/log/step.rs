@@ -123,7 +123,7 @@ const FAMILIES: [&str; 7] = [
 const NAMED: u8 = 0x0f;
 
 /// [`Step::Format`] is a long put to this family. Earlier releases take the steps of format 8 for
-/// damage, but refuse a folder with an unknown family before they change it.
+/// damage, but refuse a directory with an unknown family before they change it.
 const FORMAT_FAMILY: &str = "format-8-of-a-newer-release";
 
 impl<'a> From<&'a Op> for NewStep<'a> {

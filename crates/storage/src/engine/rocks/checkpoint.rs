@@ -7,7 +7,7 @@ use super::RocksEngine;
 use super::mark::Mark;
 use crate::{Error, Result};
 
-/// Links the tables and copies the end of the log. Fast and small while both folders are on one
+/// Links the tables and copies the end of the log. Fast and small while both directories are on one
 /// file system.
 pub(super) fn write(engine: &RocksEngine, path: &Path) -> Result<()> {
     // RocksDB reports this too, but only as text.
@@ -22,12 +22,12 @@ pub(super) fn write(engine: &RocksEngine, path: &Path) -> Result<()> {
     Checkpoint::new(&*engine.db)
         .and_then(|checkpoint| checkpoint.create_checkpoint(path))
         .map_err(|error| failed(error.to_string()))?;
-    // RocksDB insists on creating the folder itself, with the mode 0755.
+    // RocksDB insists on creating the directory itself, with the mode 0755.
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
 
-        let private = std::fs::Permissions::from_mode(crate::engine::folder::PRIVATE);
+        let private = std::fs::Permissions::from_mode(crate::engine::directory::PRIVATE);
         std::fs::set_permissions(path, private).map_err(|error| failed(error.to_string()))?;
     }
     // The copied log needs the file too, so that damage to it is noticed.
@@ -35,11 +35,11 @@ pub(super) fn write(engine: &RocksEngine, path: &Path) -> Result<()> {
         .and_then(|mark| mark.note(newest))
         .and_then(|()| File::open(path)?.sync_all())
         .map_err(|error| failed(error.to_string()))?;
-    // RocksDB syncs the files and the folder, but not the entry of the folder in its parent.
+    // RocksDB syncs the files and the directory, but not the entry of the directory in its parent.
     let parent = path
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty());
     File::open(parent.unwrap_or(Path::new(".")))
-        .and_then(|folder| folder.sync_all())
+        .and_then(|directory| directory.sync_all())
         .map_err(|error| failed(error.to_string()))
 }

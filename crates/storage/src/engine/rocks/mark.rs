@@ -38,8 +38,8 @@ pub(super) enum Found {
 }
 
 impl Found {
-    pub(super) fn read(folder: &Path) -> io::Result<Self> {
-        match File::open(folder.join(FILE)) {
+    pub(super) fn read(directory: &Path) -> io::Result<Self> {
+        match File::open(directory.join(FILE)) {
             Ok(file) => Self::read_from(&file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::Nothing),
             Err(error) => Err(error),
@@ -69,13 +69,13 @@ impl Found {
 
 impl Mark {
     /// Opens the file for writing. Its content stays until [`note`](Self::note) replaces it.
-    pub(super) fn keep(folder: &Path) -> io::Result<Self> {
+    pub(super) fn keep(directory: &Path) -> io::Result<Self> {
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)
             .read(true)
             .write(true)
-            .open(folder.join(FILE))?;
+            .open(directory.join(FILE))?;
         Ok(Self {
             noted: Mutex::new(Noted {
                 file,
@@ -119,10 +119,10 @@ mod tests {
 
     #[test]
     fn a_note_is_found_again_and_each_damaged_byte_of_it_is_noticed() {
-        let folder = tempfile::tempdir().unwrap();
-        let found = || Found::read(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let found = || Found::read(directory.path()).unwrap();
         assert_eq!(found(), Found::Nothing);
-        let mark = Mark::keep(folder.path()).unwrap();
+        let mark = Mark::keep(directory.path()).unwrap();
         assert_eq!(found(), Found::Nothing);
         mark.note(1_500).unwrap();
         mark.note(1_499).unwrap();
@@ -130,9 +130,9 @@ mod tests {
         assert!(found().is_beyond(1_499) && !found().is_beyond(1_500));
 
         // The old content stays until it is replaced.
-        drop(Mark::keep(folder.path()).unwrap());
+        drop(Mark::keep(directory.path()).unwrap());
         assert_eq!(found(), Found::Synced(1_500));
-        let path = folder.path().join(FILE);
+        let path = directory.path().join(FILE);
         let whole = std::fs::read(&path).unwrap();
         for at in 0..whole.len() {
             let mut damaged = whole.clone();

@@ -37,13 +37,13 @@ use setup::Setup;
 use snapshot::RocksSnapshot;
 use stalls::Stalls;
 
-use crate::engine::folder::create_folder;
+use crate::engine::directory::create_directory;
 use crate::engine::free_space::{self, FreeSpaceGuard};
 use crate::engine::{Batch, Claim, Engine, EngineStatistics, Family, Op, Snapshot, draft};
 use crate::waiting::Forecast;
 use crate::{Error, Result};
 
-/// An engine on RocksDB, in a folder of its own.
+/// An engine on RocksDB, in a directory of its own.
 ///
 /// Every write goes to the write-ahead log. It reaches the operating system with
 /// [`flush`](Engine::flush) and the disk with [`sync`](Engine::sync), so that many writes share a
@@ -79,7 +79,7 @@ pub struct RocksEngine {
 }
 
 impl RocksEngine {
-    /// Opens the database in `path`. Creates the folder and missing families.
+    /// Opens the database in `path`. Creates the directory and missing families.
     ///
     /// # Errors
     /// [`Error::InUse`] if another process has it open, [`Error::NotWritable`],
@@ -109,7 +109,7 @@ impl RocksEngine {
         let mut families: Vec<Family> = families.into_iter().collect();
         families.sort();
         families.dedup();
-        create_folder(path).map_err(|error| Error::NotWritable {
+        create_directory(path).map_err(|error| Error::NotWritable {
             path: path.into(),
             reason: error.to_string().into(),
         })?;
@@ -134,7 +134,7 @@ impl RocksEngine {
         engine.mark = Some(mark);
         if engine.lost_synced_writes {
             tracing::error!(
-                folder = %path.display(),
+                directory = %path.display(),
                 "synced writes are missing, the disk has lost them"
             );
         }
@@ -142,7 +142,7 @@ impl RocksEngine {
     }
 
     /// Opens the database in `path` for reading, with all its families. Changes nothing in the
-    /// folder; writes fail. No other process should have it open: its writes are not seen, and
+    /// directory; writes fail. No other process should have it open: its writes are not seen, and
     /// files that it deletes are missing here. Reads the log into memory.
     ///
     /// # Errors
@@ -211,7 +211,7 @@ impl RocksEngine {
     ///
     /// # Errors
     /// [`Error::Corrupted`] if the database cannot be opened, or if the store's own entries
-    /// ([`Family::META`]) are damaged: empty or restore the folder. [`Error::DiskFull`], or the
+    /// ([`Family::META`]) are damaged: empty or restore the directory. [`Error::DiskFull`], or the
     /// engine's failure. The old database is unchanged then.
     pub fn rebuild(
         path: impl AsRef<Path>,
@@ -222,7 +222,7 @@ impl RocksEngine {
         rebuild::rebuild(path.as_ref(), &families, options)
     }
 
-    /// The folder of the database.
+    /// The directory of the database.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
@@ -536,8 +536,8 @@ fn refuse_other_families(path: &Path, known: &[Family]) -> Result<()> {
     }
 }
 
-/// A folder whose first opening was interrupted lacks families too, but has no entries of a store
-/// yet.
+/// A directory whose first opening was interrupted lacks families too, but has no entries of a
+/// store yet.
 fn refuse_incomplete_store(path: &Path, found: &[String], known: &[Family]) -> Result<()> {
     let has = |family: &Family| found.iter().any(|name| name == family.as_str());
     let missing = Family::CLUSTER

@@ -8,7 +8,7 @@ use super::{RocksEngine, RocksOptions};
 use crate::engine::{Batch, EVERYTHING, Engine, Family, draft};
 use crate::{Error, Result};
 
-/// The folder of the new database. A folder that an earlier process left is deleted.
+/// The directory of the new database. A directory that an earlier process left is deleted.
 const DRAFT: &str = "rebuilding";
 
 /// Size of a batch in bytes.

@@ -6,11 +6,11 @@ use super::*;
 use crate::Error;
 use crate::engine::EVERYTHING;
 use crate::engine::tests::{holds, put, try_put};
-use crate::testing::{Disk, FAMILIES, engine_suite, folder_suite};
+use crate::testing::{Disk, FAMILIES, directory_suite, engine_suite};
 
-struct Folder(tempfile::TempDir);
+struct Directory(tempfile::TempDir);
 
-impl Disk for Folder {
+impl Disk for Directory {
     fn open(&mut self) -> Box<dyn Engine> {
         Box::new(open(self.0.path(), &FAMILIES).unwrap())
     }
@@ -35,30 +35,32 @@ fn open(path: &std::path::Path, families: &[Family]) -> crate::Result<RocksEngin
 
 #[test]
 fn rocks_engine_conforms() {
-    engine_suite(|| Folder(tempfile::tempdir().unwrap()));
+    engine_suite(|| Directory(tempfile::tempdir().unwrap()));
 }
 
 #[test]
-fn rocks_engine_conforms_in_a_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    folder_suite(folder.path(), |path| Ok(Box::new(open(path, &FAMILIES)?)));
+fn rocks_engine_conforms_in_a_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    directory_suite(directory.path(), |path| {
+        Ok(Box::new(open(path, &FAMILIES)?))
+    });
 }
 
 #[test]
-fn the_error_names_a_folder_in_use() {
-    let folder = tempfile::tempdir().unwrap();
-    let _held = open(folder.path(), &FAMILIES).unwrap();
-    let error = open(folder.path(), &FAMILIES).unwrap_err();
+fn the_error_names_a_directory_in_use() {
+    let directory = tempfile::tempdir().unwrap();
+    let _held = open(directory.path(), &FAMILIES).unwrap();
+    let error = open(directory.path(), &FAMILIES).unwrap_err();
     assert!(
-        matches!(&error, Error::InUse { path, .. } if **path == *folder.path()),
+        matches!(&error, Error::InUse { path, .. } if **path == *directory.path()),
         "{error}"
     );
 }
 
 #[test]
-fn the_error_names_a_folder_that_cannot_be_created() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+fn the_error_names_a_directory_that_cannot_be_created() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("file");
     std::fs::write(&file, "in the way").unwrap();
     for path in [file.clone(), file.join("below")] {
         let error = open(&path, &FAMILIES).unwrap_err();
@@ -71,9 +73,9 @@ fn the_error_names_a_folder_that_cannot_be_created() {
 
 #[test]
 fn a_foreign_family_is_an_error_and_a_missing_one_is_created() {
-    let folder = tempfile::tempdir().unwrap();
-    drop(open(folder.path(), &[Family::DEFAULT, Family::META]).unwrap());
-    let error = open(folder.path(), &[Family::DEFAULT]).unwrap_err();
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path(), &[Family::DEFAULT, Family::META]).unwrap());
+    let error = open(directory.path(), &[Family::DEFAULT]).unwrap_err();
     assert!(
         matches!(&error, Error::ForeignFamily { family, .. } if &**family == "meta"),
         "{error}"
@@ -81,18 +83,18 @@ fn a_foreign_family_is_an_error_and_a_missing_one_is_created() {
     assert!(
         error
             .to_string()
-            .contains(&folder.path().display().to_string())
+            .contains(&directory.path().display().to_string())
     );
 
-    let grown = open(folder.path(), &FAMILIES).unwrap();
+    let grown = open(directory.path(), &FAMILIES).unwrap();
     assert_eq!(grown.families(), FAMILIES);
     put(&grown, "key");
 }
 
 #[test]
 fn the_default_family_exists_only_if_requested() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path(), &[Family::META]).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path(), &[Family::META]).unwrap();
     assert!(matches!(
         try_put(&engine, "key"),
         Err(Error::UnknownFamily { .. })
@@ -102,16 +104,16 @@ fn the_default_family_exists_only_if_requested() {
 
 #[test]
 fn with_low_disk_space_only_store_entries_are_written() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let options = RocksOptions {
         room_bytes_min: u64::MAX,
         ..RocksOptions::default()
     };
-    let engine = RocksEngine::open(folder.path(), FAMILIES, &options).unwrap();
+    let engine = RocksEngine::open(directory.path(), FAMILIES, &options).unwrap();
     for _ in 0..3 {
         let refused = try_put(&engine, "key").unwrap_err();
         assert!(matches!(refused, Error::DiskFull { .. }), "{refused}");
-        let path = folder.path().display().to_string();
+        let path = directory.path().display().to_string();
         assert!(refused.to_string().contains(&path), "{refused}");
     }
     let full = engine.check_room().unwrap_err();
@@ -128,12 +130,12 @@ fn with_low_disk_space_only_store_entries_are_written() {
 fn no_file_claims_room_in_advance() {
     use std::os::unix::fs::MetadataExt;
 
-    let folder = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(folder.path(), FAMILIES, &RocksOptions::default()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), FAMILIES, &RocksOptions::default()).unwrap();
     put(&engine, "key");
     engine.sync().unwrap();
 
-    let files = std::fs::read_dir(folder.path()).unwrap();
+    let files = std::fs::read_dir(directory.path()).unwrap();
     let blocks = files.map(|file| file.unwrap().metadata().unwrap().blocks());
     let bytes = blocks.sum::<u64>() * 512;
     assert!(bytes < 1 << 20, "{bytes}");
@@ -142,8 +144,8 @@ fn no_file_claims_room_in_advance() {
 #[test]
 fn a_full_disk_takes_deletes_and_gets_their_room_back() {
     const KEYS: u32 = 256;
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     let mut puts = Batch::new();
     let mut deletes = Batch::new();
     for key in (0..KEYS).map(|n| n.to_be_bytes().to_vec()) {
@@ -159,12 +161,12 @@ fn a_full_disk_takes_deletes_and_gets_their_room_back() {
     drop(engine);
 
     // Writes need half as much again as the disk has, and deletes less than half of it.
-    let free = crate::engine::free_space::free_bytes(folder.path()).unwrap();
+    let free = crate::engine::free_space::free_bytes(directory.path()).unwrap();
     let options = RocksOptions {
         room_bytes_min: free + free / 2,
         ..RocksOptions::default()
     };
-    let engine = RocksEngine::open(folder.path(), FAMILIES, &options).unwrap();
+    let engine = RocksEngine::open(directory.path(), FAMILIES, &options).unwrap();
     let table_bytes = || engine.statistics().unwrap().unwrap().table_bytes;
     assert!(table_bytes() > 4 << 20 && try_put(&engine, "key").is_err());
     engine.write(deletes).unwrap();
@@ -176,13 +178,13 @@ fn a_full_disk_takes_deletes_and_gets_their_room_back() {
 }
 
 #[test]
-fn the_error_names_a_damaged_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    drop(open(folder.path(), &FAMILIES).unwrap());
-    std::fs::write(folder.path().join("CURRENT"), "MANIFEST-999999\n").unwrap();
-    let error = open(folder.path(), &FAMILIES).unwrap_err().to_string();
+fn the_error_names_a_damaged_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path(), &FAMILIES).unwrap());
+    std::fs::write(directory.path().join("CURRENT"), "MANIFEST-999999\n").unwrap();
+    let error = open(directory.path(), &FAMILIES).unwrap_err().to_string();
     assert!(
-        error.contains(&folder.path().display().to_string()),
+        error.contains(&directory.path().display().to_string()),
         "{error}"
     );
 }
@@ -190,8 +192,8 @@ fn the_error_names_a_damaged_folder() {
 #[test]
 fn a_checkpoint_of_a_running_engine_has_a_prefix_of_whole_batches() {
     const BEFORE: u32 = 200;
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(&folder.path().join("live"), &FAMILIES).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(&directory.path().join("live"), &FAMILIES).unwrap();
     // Batch n writes n into two families.
     let write = |n: u32| {
         let mut batch = Batch::new();
@@ -201,7 +203,7 @@ fn a_checkpoint_of_a_running_engine_has_a_prefix_of_whole_batches() {
         engine.write(batch).unwrap();
     };
     (0..BEFORE).for_each(write);
-    let copy = folder.path().join("copy");
+    let copy = directory.path().join("copy");
     let done = std::sync::atomic::AtomicBool::new(false);
     let written = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
@@ -236,11 +238,11 @@ fn a_checkpoint_of_a_running_engine_has_a_prefix_of_whole_batches() {
 }
 
 #[test]
-fn a_failed_checkpoint_names_its_folder_and_changes_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(&folder.path().join("live"), &FAMILIES).unwrap();
+fn a_failed_checkpoint_names_its_directory_and_changes_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(&directory.path().join("live"), &FAMILIES).unwrap();
     put(&engine, "key");
-    let taken = folder.path().join("taken");
+    let taken = directory.path().join("taken");
     std::fs::create_dir(&taken).unwrap();
     let error = engine.checkpoint(&taken).unwrap_err();
     assert!(
@@ -249,21 +251,21 @@ fn a_failed_checkpoint_names_its_folder_and_changes_nothing() {
     );
     assert_eq!(std::fs::read_dir(&taken).unwrap().count(), 0);
 
-    let orphan = folder.path().join("no/such/parent");
+    let orphan = directory.path().join("no/such/parent");
     let error = engine.checkpoint(&orphan).unwrap_err();
     assert!(
         matches!(&error, Error::Checkpoint { path, .. } if **path == *orphan),
         "{error}"
     );
     put(&engine, "later");
-    engine.checkpoint(&folder.path().join("free")).unwrap();
+    engine.checkpoint(&directory.path().join("free")).unwrap();
 }
 
 #[test]
 fn one_setting_limits_the_memory_for_any_load() {
     const BUDGET: usize = 8 << 20;
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     let mut random = fastrand::Rng::with_seed(1);
     let mut body = || -> Vec<u8> { (0..64 << 10).map(|_| random.u8(..)).collect() };
     let mut peak = 0;
@@ -287,9 +289,10 @@ fn one_setting_limits_the_memory_for_any_load() {
 #[test]
 fn empty_families_leave_the_write_buffers_to_the_writers() {
     for count in [8, 9, 200] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let families = (0..count).map(|number| Family::new(&format!("f{number}")).unwrap());
-        let engine = RocksEngine::open(folder.path(), families, &RocksOptions::default()).unwrap();
+        let engine =
+            RocksEngine::open(directory.path(), families, &RocksOptions::default()).unwrap();
 
         let used = engine.setup.write_buffers.get_usage();
         assert!(used < 8 << 20, "{count} families take {used} bytes");
@@ -298,8 +301,8 @@ fn empty_families_leave_the_write_buffers_to_the_writers() {
 
 #[test]
 fn statistics_count_hits_misses_and_written_bytes() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     put(&engine, "key");
     engine.sync().unwrap();
     let written = engine.statistics().unwrap().unwrap();
@@ -311,7 +314,7 @@ fn statistics_count_hits_misses_and_written_bytes() {
     assert!(!written.writes_stopped && written.background_errors == 0);
     drop(engine);
 
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     let before = engine.statistics().unwrap().unwrap();
     assert!(before.table_bytes > 0, "{before:?}");
     assert!(holds(&engine, "key"));
@@ -329,13 +332,13 @@ fn statistics_count_hits_misses_and_written_bytes() {
 /// Delays by the common limit of all write buffers, which RocksDB's own counter does not include.
 #[test]
 fn the_time_that_writers_wait_for_memory_is_counted() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let options = RocksOptions {
         memory_bytes: 4 << 20,
         background_bytes_per_sec_max: 1 << 20,
         ..RocksOptions::default()
     };
-    let engine = RocksEngine::open(folder.path(), FAMILIES, &options).unwrap();
+    let engine = RocksEngine::open(directory.path(), FAMILIES, &options).unwrap();
     let write = |key: &'static str| {
         let mut batch = Batch::new();
         batch.put(&Family::OBJECTS, key, vec![1; 3 << 20]);
@@ -370,10 +373,10 @@ fn an_exceeded_quota_is_a_full_disk() {
 
 #[test]
 fn a_scan_evicts_nothing_from_the_block_cache() {
-    let folder = tempfile::tempdir().unwrap();
-    put(&open(folder.path(), &FAMILIES).unwrap(), "key");
+    let directory = tempfile::tempdir().unwrap();
+    put(&open(directory.path(), &FAMILIES).unwrap(), "key");
 
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     let view = engine.snapshot();
     assert_eq!(view.range(&Family::DEFAULT, EVERYTHING).unwrap().count(), 1);
     let scanned = engine.statistics().unwrap().unwrap();
@@ -384,8 +387,12 @@ fn a_scan_evicts_nothing_from_the_block_cache() {
 
 #[test]
 fn snapshots_merge_pending_puts_in_both_directions() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open(folder.path(), [Family::OBJECTS], &RocksOptions::default());
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(
+        directory.path(),
+        [Family::OBJECTS],
+        &RocksOptions::default(),
+    );
     let engine = engine.unwrap();
 
     // Each of three keys is absent, stored, pending, or both.
@@ -418,8 +425,8 @@ fn snapshots_merge_pending_puts_in_both_directions() {
 
 #[test]
 fn the_last_level_is_compressed_while_it_is_the_base_level() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path(), &[Family::DEFAULT]).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path(), &[Family::DEFAULT]).unwrap();
     for _ in 0..2 {
         let mut batch = Batch::new();
         batch.put(&Family::DEFAULT, "key", vec![7; 1 << 20]);

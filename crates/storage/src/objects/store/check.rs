@@ -119,8 +119,8 @@ impl ObjectStore {
     }
 
     /// Reads an engine that no store has open, and checks every record and every entry of the
-    /// store. Changes nothing. O(data). For a folder, use
-    /// [`open_folder_read_only`](crate::open_folder_read_only).
+    /// store. Changes nothing. O(data). For a directory, use
+    /// [`open_directory_read_only`](crate::open_directory_read_only).
     ///
     /// # Errors
     /// The engine's failure to begin. All other problems are in the report.

@@ -86,7 +86,7 @@ pub(super) struct Flawed {
     is_half_written: AtomicBool,
     /// Whether a snapshot has half a batch. The writer waits for it, so that the race is certain.
     saw_half: AtomicBool,
-    pub(super) folder: PathBuf,
+    pub(super) directory: PathBuf,
     leaked: Mutex<Vec<File>>,
 }
 
@@ -100,7 +100,7 @@ impl Flawed {
             writing: Mutex::default(),
             is_half_written: AtomicBool::default(),
             saw_half: AtomicBool::default(),
-            folder: PathBuf::new(),
+            directory: PathBuf::new(),
             leaked: Mutex::default(),
         }
     }
@@ -238,7 +238,9 @@ impl Engine for Flawed {
 
     fn sync(&self) -> Result<()> {
         if self.flaw == KeepsFilesOpen {
-            self.leaked.lock().push(File::open(&self.folder).unwrap());
+            self.leaked
+                .lock()
+                .push(File::open(&self.directory).unwrap());
         }
         match self.flaw {
             SyncOnlyFlushes => self.engine.flush(),

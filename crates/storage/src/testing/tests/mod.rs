@@ -7,7 +7,7 @@ mod own_buffer;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::folder_suite::check_folder;
+use super::directory_suite::check_directory;
 use super::{FAMILIES, engine_suite};
 use crate::engine::log::Upkeep;
 use crate::engine::{Engine, LogEngine, LogOptions};
@@ -61,7 +61,7 @@ fn the_engine_suite_fails_each_flaw() {
 }
 
 #[test]
-fn the_folder_suite_fails_each_flaw() {
+fn the_directory_suite_fails_each_flaw() {
     let flaws = [
         (FlushDoesNothing, "flushed writes survive the process"),
         (NeverReportsALoss, "opening 1 reports no loss"),
@@ -74,10 +74,10 @@ fn the_folder_suite_fails_each_flaw() {
         (KeepsFilesOpen, "descriptors are bounded"),
         (NeverCompacts, "deletes release disk space"),
     ];
-    assert_each_fails(&flaws, check_log_in_a_folder);
+    assert_each_fails(&flaws, check_log_in_a_directory);
 }
 
-fn check_log_in_a_folder(flaw: Flaw) {
+fn check_log_in_a_directory(flaw: Flaw) {
     // Without the upkeep thread, each run has the same files, and none is ever compacted.
     let options = LogOptions {
         segment_bytes_max: 64 << 10,
@@ -89,11 +89,11 @@ fn check_log_in_a_folder(flaw: Flaw) {
     let remains = Arc::default();
     let open = |path: &Path| {
         let mut engine = Flawed::new(LogEngine::open(path, FAMILIES, &options)?, flaw, &remains);
-        engine.folder = path.into();
+        engine.directory = path.into();
         Ok(Box::new(engine) as Box<dyn Engine>)
     };
 
     // In memory, a sync takes no time.
-    let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-    check_folder(folder.unwrap().path(), &open, 1);
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    check_directory(directory.unwrap().path(), &open, 1);
 }

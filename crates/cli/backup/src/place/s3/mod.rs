@@ -187,8 +187,8 @@ impl Path {
             let files = page.result.objects.iter();
             let files = files.filter_map(|object| Some((name(&object.location)?, object.size)));
             listing.files.extend(files);
-            let folders = page.result.common_prefixes.iter().filter_map(name);
-            listing.folders.extend(folders);
+            let directories = page.result.common_prefixes.iter().filter_map(name);
+            listing.directories.extend(directories);
 
             page_token = page.page_token;
             if page_token.is_none() {

@@ -8,13 +8,13 @@ use std::{env, fs};
 
 use dynamokv_ring::Member;
 use dynamokv_settings::{Loaded, Origin};
-use dynamokv_storage::{Family, FolderKind, open_folder_read_only};
+use dynamokv_storage::{DirectoryKind, Family, open_directory_read_only};
 
 use crate::local::audience::Audience;
 use crate::{ConfigError, EngineKind, NodeConfig};
 
-/// A file that marks the store in a folder of the unit as outdated. The node must not return to it
-/// when the disk of `data-dir` is missing.
+/// A file that marks the store in a directory of the unit as outdated. The node must not return to
+/// it when the disk of `data-dir` is missing.
 const SUPERSEDED: &str = "superseded";
 
 /// What the origins of the settings tell, beyond their values.
@@ -22,7 +22,8 @@ const SUPERSEDED: &str = "superseded";
 pub(crate) struct Derived {
     is_zone_unset: bool,
     is_weight_unset: bool,
-    /// The details of the problem that the unit's folder has a store, and `data-dir` names another.
+    /// The details of the problem that the unit's directory has a store, and `data-dir` names
+    /// another.
     pub(crate) misplaced: Option<String>,
     pub(crate) audience: Audience,
 }
@@ -46,7 +47,8 @@ impl NodeConfig {
             }
         }
 
-        // Hard links need the same mount, which only a folder within the data directory is sure of.
+        // Hard links need the same mount, which only a directory within the data directory is sure
+        // of.
         let config = &mut loaded.settings;
         if config.snapshot_dir.is_none() && config.engine != EngineKind::Memory {
             config.snapshot_dir = Some(config.data_dir.join("snapshots"));
@@ -79,18 +81,19 @@ struct Unit {
 }
 
 impl Unit {
-    /// Returns `None` under any other unit, whose folders may have other purposes.
+    /// Returns `None` under any other unit, whose directories may have other purposes.
     fn find() -> Option<Self> {
-        let folders = env::var_os("STATE_DIRECTORY")?;
-        let named = |name| env::split_paths(&folders).find(|folder| folder.ends_with(name));
+        let directories = env::var_os("STATE_DIRECTORY")?;
+        let named =
+            |name| env::split_paths(&directories).find(|directory| directory.ends_with(name));
         Some(Self {
             member: named("dynamokv")?,
             single: named("dynamokv-single")?,
         })
     }
 
-    /// Makes the unit's folder a default below the settings file. The node stays there while that
-    /// folder has the newer data, since it would otherwise start empty or outdated.
+    /// Makes the unit's directory a default below the settings file. The node stays there while
+    /// that directory has the newer data, since it would otherwise start empty or outdated.
     fn choose_data_dir(&self, loaded: &mut Loaded<NodeConfig>) {
         let given = loaded.settings.data_dir.clone();
         let (found, configured) = match loaded.origin("data-dir") {
@@ -111,9 +114,9 @@ impl Unit {
         let config = &mut loaded.settings;
         config.data_dir.clone_from(&configured);
 
-        // If the mark cannot be changed, the node cannot write to that folder anyway.
+        // If the mark cannot be changed, the node cannot write to that directory anyway.
         let mark = found.join(SUPERSEDED);
-        if FolderKind::of(&found).is_none() || is_same_folder(&found, &configured) {
+        if DirectoryKind::of(&found).is_none() || is_same_directory(&found, &configured) {
             let _ = fs::remove_file(mark);
             return;
         }
@@ -133,26 +136,27 @@ impl Unit {
     /// Refuses the first start as a member while the single node has keys. The cluster would answer
     /// at the same address, and lack them.
     fn refuse_to_leave_keys(&self, config: &NodeConfig) -> Result<(), ConfigError> {
-        let is_new_member = !config.seeds.is_empty() && FolderKind::of(&config.data_dir).is_none();
+        let is_new_member =
+            !config.seeds.is_empty() && DirectoryKind::of(&config.data_dir).is_none();
         if !is_new_member || !has_keys(&self.single) {
             return Ok(());
         }
 
-        let folder = self.single.display();
+        let directory = self.single.display();
         let reason = format!(
             "would start this node empty, but it has keys as a single node. To keep them, start it \
              with its earlier settings, run `systemctl start dynamokv-backup`, and restore that \
-             backup into the cluster. In any case, then set its folder aside: `systemctl stop \
-             dynamokv && mv {folder} {folder}.old`"
+             backup into the cluster. In any case, then set its directory aside: `systemctl stop \
+             dynamokv && mv {directory} {directory}.old`"
         );
         Err(ConfigError::new("seeds", reason))
     }
 }
 
-/// Returns whether `folder` has a store with keys. One that cannot be read may have some.
-fn has_keys(folder: &Path) -> bool {
+/// Returns whether `directory` has a store with keys. One that cannot be read may have some.
+fn has_keys(directory: &Path) -> bool {
     let is_empty = || {
-        let engine = open_folder_read_only(folder)?;
+        let engine = open_directory_read_only(directory)?;
         // A store that is only read knows no family without a record.
         if !engine.families().contains(&Family::OBJECTS) {
             return Ok(true);
@@ -162,13 +166,13 @@ fn has_keys(folder: &Path) -> bool {
         let mut records = snapshot.range(&Family::OBJECTS, (Unbounded, Unbounded))?;
         Ok::<_, dynamokv_storage::Error>(records.next().is_none())
     };
-    FolderKind::of(folder).is_some() && !is_empty().unwrap_or(false)
+    DirectoryKind::of(directory).is_some() && !is_empty().unwrap_or(false)
 }
 
-/// Returns when a file of the store in `folder` last changed; `None` if there is no store.
-fn last_write(folder: &Path) -> Option<SystemTime> {
-    FolderKind::of(folder)?;
-    let entries = fs::read_dir(folder).ok()?;
+/// Returns when a file of the store in `directory` last changed; `None` if there is no store.
+fn last_write(directory: &Path) -> Option<SystemTime> {
+    DirectoryKind::of(directory)?;
+    let entries = fs::read_dir(directory).ok()?;
     let files = entries
         .filter_map(|entry| entry.ok()?.metadata().ok())
         .filter(fs::Metadata::is_file);
@@ -178,14 +182,14 @@ fn last_write(folder: &Path) -> Option<SystemTime> {
 
 /// Sees through symbolic links and bind mounts.
 #[cfg(unix)]
-fn is_same_folder(one: &Path, other: &Path) -> bool {
+fn is_same_directory(one: &Path, other: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let inode = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
     inode(one) == inode(other)
 }
 
 #[cfg(not(unix))]
-fn is_same_folder(one: &Path, other: &Path) -> bool {
+fn is_same_directory(one: &Path, other: &Path) -> bool {
     one == other
 }
 

@@ -20,8 +20,8 @@ fn set_resident(process: &Path, mib: u64) {
 
 #[test]
 fn keys_leave_a_part_of_the_limit_of_data_to_the_allocator() {
-    let folder = tempfile::tempdir().unwrap();
-    let at = folder.path();
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
     let data = at.join("data");
     let options = LogOptions::default();
     let log = Arc::new(LogEngine::open(&data, [Family::DEFAULT], &options).unwrap());
@@ -51,8 +51,8 @@ fn keys_leave_a_part_of_the_limit_of_data_to_the_allocator() {
 
 #[tokio::test]
 async fn a_warning_comes_first_then_new_keys_are_refused_and_last_tombstones() {
-    let folder = tempfile::tempdir().unwrap();
-    let system = System::at(folder.path(), Some(100 * MIB));
+    let directory = tempfile::tempdir().unwrap();
+    let system = System::at(directory.path(), Some(100 * MIB));
     let limit = MemoryLimit::on(system, Arc::new(MemoryEngine::new([])));
     let problems = Problems::new(Duration::ZERO);
     for (mib, kind, admitted) in [
@@ -64,7 +64,7 @@ async fn a_warning_comes_first_then_new_keys_are_refused_and_last_tombstones() {
         (72, Some(Kind::MemoryLow), [true, true]),
         (50, None, [true, true]),
     ] {
-        set_resident(folder.path(), mib);
+        set_resident(directory.path(), mib);
         limit.measure();
         limit.report(&problems);
         assert_eq!(problems.all().first().map(|first| first.kind), kind);
@@ -75,8 +75,8 @@ async fn a_warning_comes_first_then_new_keys_are_refused_and_last_tombstones() {
 
 #[test]
 fn memory_that_the_index_has_freed_counts_as_free_while_the_allocator_keeps_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
     let options = LogOptions::default();
     let engine = Arc::new(LogEngine::open(&data, [Family::DEFAULT], &options).unwrap());
     let mut batch = Batch::new();
@@ -85,10 +85,10 @@ fn memory_that_the_index_has_freed_counts_as_free_while_the_allocator_keeps_it()
     }
     engine.write(batch).unwrap();
     engine.sync().unwrap();
-    let system = System::at(folder.path(), Some(100 * MIB));
+    let system = System::at(directory.path(), Some(100 * MIB));
     let limit = MemoryLimit::on(system, engine.clone());
     let refuses_at = |mib| {
-        set_resident(folder.path(), mib);
+        set_resident(directory.path(), mib);
         limit.measure();
         limit.refuses_new_keys()
     };

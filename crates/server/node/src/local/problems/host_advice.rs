@@ -29,7 +29,7 @@ pub(super) fn of(kind: Kind) -> Option<&'static str> {
             "check your locks and counters, then call `Node::accept_linearizable_loss`; keys on \
              lost or copied disks are unavailable until you do"
         }
-        Kind::Zone => "correct the setting, or replace this copy by one with an empty folder",
+        Kind::Zone => "correct the setting, or replace this copy by one with an empty directory",
         Kind::Transfers | Kind::Strays | Kind::Exchange | Kind::Hints => {
             "look at `Node::problems` of this copy and of the others"
         }
@@ -51,7 +51,7 @@ pub(super) fn of(kind: Kind) -> Option<&'static str> {
             "set `NodeBuilder::advertise` on it if other machines cannot reach that address; \
              otherwise check the network between the copies"
         }
-        Kind::IdConflict => "stop the copy that runs on a duplicate of the other's folder",
+        Kind::IdConflict => "stop the copy that runs on a duplicate of the other's directory",
         Kind::ChangeRoom => "enlarge that disk",
         Kind::Worker => "the log has its errors; the node retries the work automatically",
         Kind::Creation => "start the members that are down",

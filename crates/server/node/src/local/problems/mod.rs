@@ -171,7 +171,7 @@ kinds! {
         => "the other replicas repair these records automatically; if it happens again, stop the \
          node, and run `dynamokv verify` to find damaged data"
     DataDir "data-dir" Observed after 0:
-        "there is data outside the folder that `data-dir` names"
+        "there is data outside the directory that `data-dir` names"
         => "stop the node, make sure that only `data-dir` has the files that the node uses now, \
          and start it again"
     Seeds "seeds" Observed after 1:

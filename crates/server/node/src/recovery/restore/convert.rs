@@ -4,7 +4,7 @@ use std::mem;
 use std::path::Path;
 
 use dynamokv_storage::engine::EVERYTHING;
-use dynamokv_storage::{Batch, Error as StorageError, Family, open_folder_read_only};
+use dynamokv_storage::{Batch, Error as StorageError, Family, open_directory_read_only};
 
 use super::{NO_NODE, refused};
 use crate::local::engine;
@@ -18,7 +18,7 @@ const BATCH_ENTRIES: usize = 4_096;
 ///
 /// A damaged snapshot is refused, since the new engine would not know that entries are missing.
 pub(super) fn convert(snapshot: &Path, to: &Path, kind: EngineKind) -> Result<(), Error> {
-    let source = open_folder_read_only(snapshot)?;
+    let source = open_directory_read_only(snapshot)?;
     let mut families = source.families();
     families.retain(|family| Family::CLUSTER.contains(family));
     if !families.contains(&Family::META) {

@@ -1,7 +1,7 @@
 //! Makes a data directory from a snapshot.
 
 mod convert;
-mod folder;
+mod directory;
 pub(super) mod grace;
 
 use std::num::NonZeroU64;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use dynamokv_storage::{Engine, Loss, ObjectStore, StoreOptions};
 
-use super::copied_folder;
+use super::copied_directory;
 use crate::base::saved_state::{self, LivenessRecord};
 use crate::cluster::settings::predecessor;
 use crate::{EngineKind, Error, NodeConfig};
 
-pub use folder::restore;
+pub use directory::restore;
 
 const NO_NODE: &str = "it contains no store of a cluster node";
 
@@ -23,7 +23,7 @@ const NO_NODE: &str = "it contains no store of a cluster node";
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Restore {
-    /// The folder of the snapshot. It is copied and stays unchanged.
+    /// The directory of the snapshot. It is copied and stays unchanged.
     pub snapshot: PathBuf,
     /// The data directory to make. It may be missing, or hold nothing but `lost+found` and the
     /// snapshot.
@@ -56,8 +56,8 @@ impl Restore {
     }
 }
 
-/// Prepares a copy of a snapshot that is open in `engine`. The folders of `request` are only named in
-/// errors. Leaves the store as after a crash, so that it uses new epochs.
+/// Prepares a copy of a snapshot that is open in `engine`. The directories of `request` are only
+/// named in errors. Leaves the store as after a crash, so that it uses new epochs.
 ///
 /// # Errors
 /// [`Error::Restore`] if the snapshot cannot be used; [`Error::Storage`] if it cannot be read.
@@ -71,13 +71,13 @@ pub fn restore_on(engine: Arc<dyn Engine>, request: &Restore) -> Result<(), Erro
         return Err(refused(
             &request.snapshot,
             "it has lost writes that no replica has: take another snapshot, or accept the loss \
-             in a copy of this one with `dynamokv verify FOLDER --accept-loss`",
+             in a copy of this one with `dynamokv verify DIRECTORY --accept-loss`",
         ));
     }
 
     // The seed serves to draw epochs, and none is drawn here.
     let store = ObjectStore::open(engine, StoreOptions::new(node, request.now_ms))?;
-    copied_folder::forget(&store)?;
+    copied_directory::forget(&store)?;
     match request.new_cluster {
         None => {
             check_age(&store, request)?;

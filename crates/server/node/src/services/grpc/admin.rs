@@ -207,8 +207,8 @@ impl Services {
         &self,
         request: pb::SnapshotRequest,
     ) -> Result<pb::SnapshotResponse, AdminError> {
-        let folder = self.core.config.snapshot_dir.as_deref();
-        let path = snapshot::write(self.core.store.engine(), folder, &request.name).await?;
+        let directory = self.core.config.snapshot_dir.as_deref();
+        let path = snapshot::write(self.core.store.engine(), directory, &request.name).await?;
         Ok(pb::SnapshotResponse {
             path: path.display().to_string(),
         })

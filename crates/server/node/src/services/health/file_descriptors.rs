@@ -23,10 +23,10 @@ pub(crate) async fn watch(problems: &Problems) {
 
 /// Returns the number of open file descriptors.
 fn open() -> io::Result<u64> {
-    let folder = "/proc/self/fd";
-    // The size of this folder since Linux 6.2, and 0 before.
-    match fs::metadata(folder)?.len() {
-        0 => Ok(fs::read_dir(folder)?.count() as u64),
+    let directory = "/proc/self/fd";
+    // The size of this directory since Linux 6.2, and 0 before.
+    match fs::metadata(directory)?.len() {
+        0 => Ok(fs::read_dir(directory)?.count() as u64),
         open => Ok(open),
     }
 }

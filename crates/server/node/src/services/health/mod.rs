@@ -263,8 +263,8 @@ fn bootstrap(health: &HealthChecks, view: &View) {
 
     // For a packaged single node, both come from a file that `seeds` turns off.
     let details = is_at_risk.then(|| {
-        let folder = health.config.data_dir.display();
-        format!("cluster {}, data in {folder}", health.config.cluster)
+        let directory = health.config.data_dir.display();
+        format!("cluster {}, data in {directory}", health.config.cluster)
     });
     health.problems.replace(Kind::Bootstrap, own(details));
 

@@ -41,11 +41,11 @@ fn compaction_frees_the_space_of_overwritten_values() {
 
 #[test]
 fn a_segment_is_deleted_after_its_last_snapshot() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = LogEngine::open(folder.path(), FAMILIES, &by_hand()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = LogEngine::open(directory.path(), FAMILIES, &by_hand()).unwrap();
     (0..200).for_each(|n| write(&engine, n, 1_000));
     let view = engine.snapshot();
-    let first = logs(folder.path()).remove(0);
+    let first = logs(directory.path()).remove(0);
     for round in 0..5 {
         (0..200).for_each(|n| write(&engine, n, 1_000 + round));
         engine.sync().unwrap();

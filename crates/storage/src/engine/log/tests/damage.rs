@@ -6,15 +6,15 @@ use crate::tier::by_tier;
 
 #[test]
 fn a_damaged_value_is_an_error_until_a_rebuild_removes_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path());
     (0..300).for_each(|n| write(&engine, n, 1_000));
     // Its segment is complete and has an index file.
-    engine.checkpoint(&folder.path().join("copy")).unwrap();
+    engine.checkpoint(&directory.path().join("copy")).unwrap();
     put(&engine, "next");
     drop(engine);
-    change_last(folder.path(), &[123; 1_000]);
-    let engine = open(folder.path());
+    change_last(directory.path(), &[123; 1_000]);
+    let engine = open(directory.path());
     assert!(!engine.lost_synced_writes() && engine.failure().is_none());
     assert!(matches!(read(&engine, 123), Err(Error::Corrupted { .. })));
     assert!(matches!(engine.failure(), Some(Error::Corrupted { .. })));
@@ -24,20 +24,20 @@ fn a_damaged_value_is_an_error_until_a_rebuild_removes_it() {
     assert_eq!(readable.count(), 299);
     drop(view);
     drop(engine);
-    LogEngine::rebuild(folder.path(), FAMILIES, &by_hand()).unwrap();
+    LogEngine::rebuild(directory.path(), FAMILIES, &by_hand()).unwrap();
     for _ in 0..2 {
-        let engine = open(folder.path());
+        let engine = open(directory.path());
         assert!(engine.lost_synced_writes());
         assert_eq!(read(&engine, 123).unwrap(), None);
     }
-    put(&open(folder.path()), "later");
-    assert!(!open(folder.path()).lost_synced_writes());
+    put(&open(directory.path()), "later");
+    assert!(!open(directory.path()).lost_synced_writes());
 }
 
 #[test]
 fn a_damaged_value_takes_no_other_value_of_its_batch_along() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path());
     let mut batch = Batch::new();
     for (key, value) in [("node", "identity"), ("other", "damaged")] {
         batch.put(&Family::META, key, value);
@@ -47,8 +47,8 @@ fn a_damaged_value_takes_no_other_value_of_its_batch_along() {
     // This records how far the log was synced.
     put(&engine, "later");
     drop(engine);
-    change_last(folder.path(), b"damaged");
-    let engine = open(folder.path());
+    change_last(directory.path(), b"damaged");
+    let engine = open(directory.path());
     assert!(engine.lost_synced_writes());
     let node = engine.get(&Family::META, b"node").unwrap();
     assert_eq!(node.unwrap(), "identity");

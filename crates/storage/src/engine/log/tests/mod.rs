@@ -10,9 +10,9 @@ use crate::engine::tests::{holds, put, try_put};
 use crate::testing::{Disk, FAMILIES, SimDisk, engine_suite};
 use crate::tier::by_tier;
 
-struct TempFolder(tempfile::TempDir);
+struct TempDirectory(tempfile::TempDir);
 
-impl Disk for TempFolder {
+impl Disk for TempDirectory {
     fn open(&mut self) -> Box<dyn Engine> {
         // A file system in memory may be smaller than the default reserve.
         let mut options = LogOptions::default();
@@ -34,8 +34,8 @@ fn open(path: &Path) -> LogEngine {
     LogEngine::open(path, FAMILIES, &LogOptions::default()).unwrap()
 }
 
-fn logs(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).unwrap();
+fn logs(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).unwrap();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| {
         segment::number_of_log(file.file_name().unwrap().to_str().unwrap()).is_some()
@@ -45,8 +45,8 @@ fn logs(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Flips a bit in the last occurrence of these bytes.
-fn change_last(folder: &Path, bytes: &[u8]) {
-    let found = logs(folder).into_iter().rev().find_map(|file| {
+fn change_last(directory: &Path, bytes: &[u8]) {
+    let found = logs(directory).into_iter().rev().find_map(|file| {
         let content = std::fs::read(&file).unwrap();
         let mut places = content.windows(bytes.len());
         let place = places.rposition(|found| found == bytes)?;
@@ -61,18 +61,18 @@ fn change_last(folder: &Path, bytes: &[u8]) {
 fn log_engine_conforms() {
     // In memory, a sync takes no time.
     let parent = by_tier("/dev/shm".into(), std::env::temp_dir());
-    let folder = || tempfile::tempdir_in(&parent).or_else(|_| tempfile::tempdir());
-    engine_suite(|| TempFolder(folder().unwrap()));
+    let directory = || tempfile::tempdir_in(&parent).or_else(|_| tempfile::tempdir());
+    engine_suite(|| TempDirectory(directory().unwrap()));
 }
 
 #[test]
 fn log_engine_on_a_simulated_disk_conforms() {
-    engine_suite(|| SimFolder(SimDisk::new(1)));
+    engine_suite(|| SimDirectory(SimDisk::new(1)));
 }
 
-struct SimFolder(SimDisk);
+struct SimDirectory(SimDisk);
 
-impl Disk for SimFolder {
+impl Disk for SimDirectory {
     fn open(&mut self) -> Box<dyn Engine> {
         let files = Arc::new(self.0.clone());
         Box::new(LogEngine::open_on(files, FAMILIES, &by_hand()).unwrap())
@@ -161,41 +161,41 @@ fn write(engine: &LogEngine, number: u32, length: usize) {
 }
 
 #[test]
-fn errors_name_a_folder_in_use_or_of_another_store() {
-    let folder = tempfile::tempdir().unwrap();
-    let held = open(folder.path());
+fn errors_name_a_directory_in_use_or_of_another_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let held = open(directory.path());
     put(&held, "key");
-    let error = LogEngine::open(folder.path(), FAMILIES, &by_hand()).unwrap_err();
+    let error = LogEngine::open(directory.path(), FAMILIES, &by_hand()).unwrap_err();
     assert!(
-        matches!(&error, Error::InUse { path, .. } if **path == *folder.path()),
+        matches!(&error, Error::InUse { path, .. } if **path == *directory.path()),
         "{error}"
     );
     drop(held);
-    let error = LogEngine::open(folder.path(), [Family::META], &by_hand()).unwrap_err();
+    let error = LogEngine::open(directory.path(), [Family::META], &by_hand()).unwrap_err();
     assert!(
         matches!(&error, Error::ForeignFamily { family, .. } if &**family == "default"),
         "{error}"
     );
-    let file = folder.path().join("file");
+    let file = directory.path().join("file");
     std::fs::write(&file, "in the way").unwrap();
     let error = LogEngine::open(&file, FAMILIES, &by_hand()).unwrap_err();
     assert!(matches!(error, Error::NotWritable { .. }), "{error}");
-    let error = LogEngine::open_read_only(folder.path().join("none")).unwrap_err();
+    let error = LogEngine::open_read_only(directory.path().join("none")).unwrap_err();
     assert!(matches!(error, Error::NoStore { .. }), "{error}");
 }
 
 #[test]
 fn opening_for_reading_shows_everything_and_changes_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    put(&open(folder.path()), "key");
+    let directory = tempfile::tempdir().unwrap();
+    put(&open(directory.path()), "key");
     let content = || {
-        let files = logs(folder.path()).into_iter();
+        let files = logs(directory.path()).into_iter();
         files
             .map(|file| std::fs::read(file).unwrap())
             .collect::<Vec<_>>()
     };
     let before = content();
-    let engine = LogEngine::open_read_only(folder.path()).unwrap();
+    let engine = LogEngine::open_read_only(directory.path()).unwrap();
     assert!(holds(&engine, "key"));
     assert!(try_put(&engine, "other").is_err() && engine.sync().is_err());
     drop(engine);
@@ -230,12 +230,12 @@ fn after_a_full_disk_writes_work_again_without_a_restart() {
 
 #[test]
 fn writes_are_refused_before_the_disk_is_completely_full() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let options = LogOptions {
         room_bytes_min: u64::MAX,
         ..by_hand()
     };
-    let engine = LogEngine::open(folder.path(), FAMILIES, &options).unwrap();
+    let engine = LogEngine::open(directory.path(), FAMILIES, &options).unwrap();
     let refused = try_put(&engine, "key").unwrap_err();
     assert!(matches!(refused, Error::DiskFull { .. }), "{refused}");
     assert!(engine.check_room().is_err() && !holds(&engine, "key"));
@@ -246,17 +246,17 @@ fn writes_are_refused_before_the_disk_is_completely_full() {
 
 #[test]
 fn a_checkpoint_is_an_independent_log() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(&folder.path().join("live"));
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(&directory.path().join("live"));
     (0..300).for_each(|n| write(&engine, n, 1_000));
-    let copy = folder.path().join("copy");
+    let copy = directory.path().join("copy");
     let copied = 300;
     engine.checkpoint(&copy).unwrap();
     put(&engine, "live alone");
     let error = engine.checkpoint(&copy).unwrap_err();
     assert!(matches!(error, Error::CheckpointExists { .. }), "{error}");
     let error = engine
-        .checkpoint(&folder.path().join("no/parent"))
+        .checkpoint(&directory.path().join("no/parent"))
         .unwrap_err();
     assert!(matches!(error, Error::Checkpoint { .. }), "{error}");
 
@@ -270,7 +270,7 @@ fn a_checkpoint_is_an_independent_log() {
     drop(view);
     (0..300).for_each(|n| write(&other, n, 10));
     drop((engine, other));
-    let engine = open(&folder.path().join("live"));
+    let engine = open(&directory.path().join("live"));
     assert!(holds(&engine, "live alone") && !engine.lost_synced_writes());
     let value = engine.get(&Family::OBJECTS, &7_u32.to_be_bytes()).unwrap();
     assert_eq!(value.unwrap().len(), 1_000);
@@ -278,8 +278,8 @@ fn a_checkpoint_is_an_independent_log() {
 
 #[test]
 fn the_thread_writes_a_mark_and_statistics_count() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path());
     put(&engine, "key");
     engine.sync().unwrap();
     let syncs = || engine.statistics().unwrap().unwrap().log_syncs;
@@ -336,7 +336,7 @@ fn zeros_are_written_ahead_only_for_small_syncs() {
     assert!(surplus(4) > 100 << 10 && surplus(400) < 100);
 }
 
-/// Earlier releases know the kinds of steps 1 to 6, and refuse a folder with an unknown family.
+/// Earlier releases know the kinds of steps 1 to 6, and refuse a directory with an unknown family.
 #[test]
 fn a_held_format_stays_and_a_newer_one_begins_with_an_unknown_family() {
     let disk = SimDisk::new(1);

@@ -16,16 +16,16 @@ fn change(file: &Path, place: impl FnOnce(usize) -> usize) {
     std::fs::write(file, bytes).unwrap();
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).unwrap();
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).unwrap();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| file.is_file() && file.metadata().unwrap().len() > 0);
     files.sort();
     files
 }
 
-fn greatest(folder: &Path, ending: &str) -> PathBuf {
-    let files = files(folder).into_iter();
+fn greatest(directory: &Path, ending: &str) -> PathBuf {
+    let files = files(directory).into_iter();
     let files = files.filter(|file| file.extension().is_some_and(|end| end == ending));
     files
         .max_by_key(|file| file.metadata().unwrap().len())
@@ -33,8 +33,8 @@ fn greatest(folder: &Path, ending: &str) -> PathBuf {
 }
 
 /// Changes a byte of the log.
-pub(super) fn in_log(folder: &Path, place: impl FnOnce(usize) -> usize) {
-    change(&greatest(folder, "log"), place);
+pub(super) fn in_log(directory: &Path, place: impl FnOnce(usize) -> usize) {
+    change(&greatest(directory, "log"), place);
 }
 
 fn key(n: u64) -> Vec<u8> {
@@ -74,8 +74,8 @@ fn content(engine: &RocksEngine) -> (BTreeMap<(Family, Bytes), Bytes>, usize) {
 #[test]
 fn damage_in_the_middle_of_the_log_is_reported_as_a_loss() {
     const WRITES: u64 = 1_500;
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     for n in 0..WRITES {
         write(&engine, &Family::OBJECTS, n..n + 1, 100);
         if n % 50 == 49 {
@@ -83,26 +83,26 @@ fn damage_in_the_middle_of_the_log_is_reported_as_a_loss() {
         }
     }
     drop(engine);
-    in_log(folder.path(), |bytes| bytes / 2);
-    let report = verify(folder.path()).unwrap();
+    in_log(directory.path(), |bytes| bytes / 2);
+    let report = verify(directory.path()).unwrap();
     assert!(report.lost_synced_writes && !report.is_intact());
 
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     let found = content(&engine).0.len() as u64;
     assert!((WRITES / 4..WRITES * 3 / 4).contains(&found), "{found}");
     assert!(engine.lost_synced_writes());
 }
 
-fn verify(folder: &Path) -> crate::Result<VerifyReport> {
+fn verify(directory: &Path) -> crate::Result<VerifyReport> {
     ObjectStore::verify(&RocksEngine::open_read_only(
-        folder,
+        directory,
         &RocksOptions::default(),
     )?)
 }
 
 /// A table of `count` records of 1 KiB.
-fn table(folder: &Path, records: u64) {
-    let engine = open(folder, &FAMILIES).unwrap();
+fn table(directory: &Path, records: u64) {
+    let engine = open(directory, &FAMILIES).unwrap();
     write(&engine, &Family::OBJECTS, 0..records, 1_000);
     write(&engine, &Family::META, 0..10, 10);
     engine.rewrite().unwrap();
@@ -110,10 +110,10 @@ fn table(folder: &Path, records: u64) {
 
 #[test]
 fn a_reversed_range_continues_after_a_damaged_block() {
-    let folder = tempfile::tempdir().unwrap();
-    table(folder.path(), 5_000);
-    change(&greatest(folder.path(), "sst"), |bytes| bytes / 2);
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    table(directory.path(), 5_000);
+    change(&greatest(directory.path(), "sst"), |bytes| bytes / 2);
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     let view = engine.snapshot();
     let ascending = view.range(&Family::OBJECTS, EVERYTHING).unwrap();
     let mut expected: Vec<_> = ascending.flatten().collect();
@@ -128,13 +128,13 @@ fn a_reversed_range_continues_after_a_damaged_block() {
 #[test]
 fn a_rebuild_keeps_everything_outside_of_damaged_blocks() {
     const RECORDS: u64 = 5_000;
-    let folder = tempfile::tempdir().unwrap();
-    table(folder.path(), RECORDS);
+    let directory = tempfile::tempdir().unwrap();
+    table(directory.path(), RECORDS);
     let place = |place: usize| move |bytes: usize| bytes * place / 10;
-    change(&greatest(folder.path(), "sst"), place(3));
-    change(&greatest(folder.path(), "sst"), place(7));
+    change(&greatest(directory.path(), "sst"), place(3));
+    change(&greatest(directory.path(), "sst"), place(7));
 
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     assert!(!engine.lost_synced_writes() && engine.failure().is_none());
     let (readable, damaged) = content(&engine);
     assert_eq!(damaged, 2);
@@ -151,35 +151,35 @@ fn a_rebuild_keeps_everything_outside_of_damaged_blocks() {
     assert!((2..=lost).contains(&unreadable), "{unreadable} of {lost}");
     assert!(matches!(engine.failure(), Some(Error::Corrupted { .. })));
     drop(engine);
-    let report = verify(folder.path()).unwrap();
+    let report = verify(directory.path()).unwrap();
     assert_eq!(report.cut_short.len(), 2);
 
-    RocksEngine::rebuild(folder.path(), FAMILIES, &RocksOptions::default()).unwrap();
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    RocksEngine::rebuild(directory.path(), FAMILIES, &RocksOptions::default()).unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     assert!(engine.lost_synced_writes(), "two blocks are missing");
     assert_eq!(content(&engine), (readable, 0));
     write(&engine, &Family::OBJECTS, 0..RECORDS, 1_000);
     engine.sync().unwrap();
     assert!(engine.failure().is_none());
     drop(engine);
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     assert!(!engine.lost_synced_writes());
     assert_eq!(content(&engine).0.len() as u64, RECORDS + 10);
 }
 
 #[test]
 fn a_compaction_that_reads_damage_fails_until_a_rebuild() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // Two overlapping tables, since a compaction would only move a single one.
-    table(folder.path(), 1_000);
-    table(folder.path(), 1_000);
-    change(&greatest(folder.path(), "sst"), |bytes| bytes / 2);
+    table(directory.path(), 1_000);
+    table(directory.path(), 1_000);
+    change(&greatest(directory.path(), "sst"), |bytes| bytes / 2);
     let merge = |engine: &RocksEngine| {
         let all = None::<&[u8]>;
         let family = engine.handle(&Family::OBJECTS).unwrap();
         engine.db.compact_range_cf(family, all, all);
     };
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     merge(&engine);
     let failure = engine.failure();
     assert!(
@@ -188,8 +188,8 @@ fn a_compaction_that_reads_damage_fails_until_a_rebuild() {
     );
     assert!(try_put(&engine, "refused").is_err());
     drop(engine);
-    RocksEngine::rebuild(folder.path(), FAMILIES, &RocksOptions::default()).unwrap();
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    RocksEngine::rebuild(directory.path(), FAMILIES, &RocksOptions::default()).unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     merge(&engine);
     put(&engine, "taken");
     assert!(engine.failure().is_none());
@@ -197,34 +197,43 @@ fn a_compaction_that_reads_damage_fails_until_a_rebuild() {
 
 #[test]
 fn an_interrupted_rebuild_is_completed() {
-    let folder = tempfile::tempdir().unwrap();
-    table(folder.path(), 100);
-    let expected = content(&open(folder.path(), &FAMILIES).unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    table(directory.path(), 100);
+    let expected = content(&open(directory.path(), &FAMILIES).unwrap());
     // As after a process that ended while it moved the files.
-    let moving = folder.path().join("moving");
+    let moving = directory.path().join("moving");
     std::fs::create_dir(&moving).unwrap();
-    for file in files(folder.path())
+    for file in files(directory.path())
         .iter()
         .filter(|file| file.is_file())
         .skip(1)
     {
         std::fs::rename(file, moving.join(file.file_name().unwrap())).unwrap();
     }
-    assert_eq!(content(&open(folder.path(), &FAMILIES).unwrap()), expected);
+    assert_eq!(
+        content(&open(directory.path(), &FAMILIES).unwrap()),
+        expected
+    );
     assert!(!moving.exists());
     // As after a process that ended while it wrote them.
-    std::fs::create_dir(folder.path().join("rebuilding")).unwrap();
-    assert_eq!(content(&open(folder.path(), &FAMILIES).unwrap()), expected);
-    RocksEngine::rebuild(folder.path(), FAMILIES, &RocksOptions::default()).unwrap();
-    assert_eq!(content(&open(folder.path(), &FAMILIES).unwrap()), expected);
+    std::fs::create_dir(directory.path().join("rebuilding")).unwrap();
+    assert_eq!(
+        content(&open(directory.path(), &FAMILIES).unwrap()),
+        expected
+    );
+    RocksEngine::rebuild(directory.path(), FAMILIES, &RocksOptions::default()).unwrap();
+    assert_eq!(
+        content(&open(directory.path(), &FAMILIES).unwrap()),
+        expected
+    );
 }
 
 /// If `verify` finds no problem, nothing may be missing after a start.
 #[test]
 fn a_changed_byte_in_any_file_is_noticed_or_has_no_effect() {
     const BYTES_A_FILE: usize = 12;
-    let folder = tempfile::tempdir().unwrap();
-    let whole = folder.path().join("whole");
+    let directory = tempfile::tempdir().unwrap();
+    let whole = directory.path().join("whole");
     table(&whole, 300);
     // A second table, and a log.
     let engine = open(&whole, &FAMILIES).unwrap();
@@ -243,7 +252,7 @@ fn a_changed_byte_in_any_file_is_noticed_or_has_no_effect() {
         let bytes = file.metadata().unwrap().len() as usize;
         // The first and last bytes, and some between.
         for nth in 0..BYTES_A_FILE.min(bytes) {
-            let copy = folder.path().join("copy");
+            let copy = directory.path().join("copy");
             std::fs::create_dir(&copy).unwrap();
             for file in files(&whole) {
                 std::fs::copy(&file, copy.join(file.file_name().unwrap())).unwrap();
@@ -274,20 +283,27 @@ fn a_changed_byte_in_any_file_is_noticed_or_has_no_effect() {
 /// Damage to any log is noticed, since no family keeps a log that the others do not need.
 #[test]
 fn a_database_with_damage_in_any_log_opens() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path(), &FAMILIES).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path(), &FAMILIES).unwrap();
     write(&engine, &Family::META, 0..10, 10);
     // Several write buffers of the other family.
     write(&engine, &Family::OBJECTS, 0..8_000, 1_000);
     engine.sync().unwrap();
     drop(engine);
-    let logs = files(folder.path()).into_iter();
+    let logs = files(directory.path()).into_iter();
     for log in logs.filter(|file| file.extension().is_some_and(|end| end == "log")) {
         let whole = std::fs::read(&log).unwrap();
         change(&log, |bytes| bytes / 3);
-        assert!(verify(folder.path()).unwrap().lost_synced_writes, "{log:?}");
+        assert!(
+            verify(directory.path()).unwrap().lost_synced_writes,
+            "{log:?}"
+        );
         std::fs::write(&log, whole).unwrap();
     }
-    in_log(folder.path(), |bytes| bytes / 3);
-    assert!(open(folder.path(), &FAMILIES).unwrap().lost_synced_writes());
+    in_log(directory.path(), |bytes| bytes / 3);
+    assert!(
+        open(directory.path(), &FAMILIES)
+            .unwrap()
+            .lost_synced_writes()
+    );
 }

@@ -133,18 +133,18 @@ mod rocks {
     use super::*;
     use crate::{RocksEngine, RocksOptions, VerifyReport};
 
-    fn report(folder: &Path) -> Result<VerifyReport> {
-        let engine = RocksEngine::open_read_only(folder, &RocksOptions::default())?;
+    fn report(directory: &Path) -> Result<VerifyReport> {
+        let engine = RocksEngine::open_read_only(directory, &RocksOptions::default())?;
         ObjectStore::verify(&engine)
     }
 
-    fn engine(folder: &Path) -> RocksEngine {
-        RocksEngine::open(folder, Family::CLUSTER, &RocksOptions::default()).unwrap()
+    fn engine(directory: &Path) -> RocksEngine {
+        RocksEngine::open(directory, Family::CLUSTER, &RocksOptions::default()).unwrap()
     }
 
-    fn fill(folder: &Path) {
+    fn fill(directory: &Path) {
         let store =
-            ObjectStore::open(Arc::new(engine(folder)), StoreOptions::new(NODE, 7)).unwrap();
+            ObjectStore::open(Arc::new(engine(directory)), StoreOptions::new(NODE, 7)).unwrap();
         for n in 0_u32..2_000 {
             let key = ObjectKey::new("default", n.to_be_bytes().to_vec()).unwrap();
             put(
@@ -157,8 +157,8 @@ mod rocks {
         }
     }
 
-    fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
-        let entries = std::fs::read_dir(folder)
+    fn files(directory: &Path) -> Vec<(String, Vec<u8>)> {
+        let entries = std::fs::read_dir(directory)
             .unwrap()
             .map(|entry| entry.unwrap());
         let mut files: Vec<_> = entries
@@ -174,18 +174,21 @@ mod rocks {
     }
 
     #[test]
-    fn verify_changes_nothing_in_a_folder() {
-        let folder = tempfile::tempdir().unwrap();
-        fill(folder.path());
-        let before = files(folder.path());
-        let in_log = report(folder.path()).unwrap();
+    fn verify_changes_nothing_in_a_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        fill(directory.path());
+        let before = files(directory.path());
+        let in_log = report(directory.path()).unwrap();
         assert!(in_log.is_intact());
         assert_eq!((in_log.records, in_log.owner), (2_000, Some(NODE)));
-        assert!(files(folder.path()) == before, "the folder was changed");
+        assert!(
+            files(directory.path()) == before,
+            "the directory was changed"
+        );
 
         // Opening the database moves the log into tables.
-        drop(engine(folder.path()));
-        let in_tables = report(folder.path()).unwrap();
+        drop(engine(directory.path()));
+        let in_tables = report(directory.path()).unwrap();
         assert!(in_tables.is_intact());
         assert_eq!(
             (in_tables.records, in_tables.bytes),
@@ -195,29 +198,29 @@ mod rocks {
 
     #[test]
     fn a_flipped_bit_in_a_table_is_found() {
-        let folder = tempfile::tempdir().unwrap();
-        fill(folder.path());
-        drop(engine(folder.path()));
-        let tables = files(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        fill(directory.path());
+        drop(engine(directory.path()));
+        let tables = files(directory.path());
         let table = tables.iter().filter(|(name, _)| name.ends_with(".sst"));
         let (name, mut bytes) = table.max_by_key(|(_, bytes)| bytes.len()).unwrap().clone();
         let within = bytes.len() / 4;
         bytes[within] ^= 1;
-        std::fs::write(folder.path().join(name), bytes).unwrap();
-        let report = report(folder.path()).unwrap();
+        std::fs::write(directory.path().join(name), bytes).unwrap();
+        let report = report(directory.path()).unwrap();
         assert!(!report.is_intact());
         assert!(report.records < 2_000);
         let (family, words) = &report.cut_short[0];
         assert_eq!(*family, Family::OBJECTS);
-        let named = folder.path().display().to_string();
+        let named = directory.path().display().to_string();
         assert!(words.contains(&named), "{words}");
     }
 
     #[test]
-    fn a_folder_without_a_store_is_an_error() {
-        let folder = tempfile::tempdir().unwrap();
-        let missing = folder.path().join("missing");
-        for path in [folder.path(), &missing] {
+    fn a_directory_without_a_store_is_an_error() {
+        let directory = tempfile::tempdir().unwrap();
+        let missing = directory.path().join("missing");
+        for path in [directory.path(), &missing] {
             let error = report(path).unwrap_err();
             assert!(
                 matches!(&error, Error::NoStore { path: named } if **named == *path),

@@ -78,7 +78,7 @@ impl Accident {
             Self::LostDisk => {
                 let node = any(cluster, rng);
                 cluster.kill(&[node]).await;
-                std::fs::remove_dir_all(cluster.data_folder(node)).unwrap();
+                std::fs::remove_dir_all(cluster.data_directory(node)).unwrap();
                 tokio::time::sleep(rng.moment(1_000)).await;
                 cluster.remove(node).await;
                 cluster.add().await;

@@ -28,16 +28,16 @@ pub struct Cluster {
     network: Option<Network>,
     setting: Setting,
     directory: Directory,
-    folder: TempDir,
+    root: TempDir,
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.folder.disable_cleanup(true);
+            self.root.disable_cleanup(true);
             eprintln!(
                 "data directories and logs stay in {}",
-                self.folder.path().display()
+                self.root.path().display()
             );
         }
     }
@@ -52,7 +52,7 @@ impl Cluster {
             network: setting.gates.then(Network::new),
             setting,
             directory: Directory::default(),
-            folder: tempfile::Builder::new()
+            root: tempfile::Builder::new()
                 .prefix("dynamokv-chaos-")
                 .tempdir()
                 .unwrap(),
@@ -85,8 +85,8 @@ impl Cluster {
         &self.ids[node]
     }
 
-    pub fn data_folder(&self, node: usize) -> PathBuf {
-        self.folder.path().join(format!("n{}", node + 1))
+    pub fn data_directory(&self, node: usize) -> PathBuf {
+        self.root.path().join(format!("n{}", node + 1))
     }
 
     pub async fn status(&self, node: usize) -> StatusResponse {
@@ -96,7 +96,7 @@ impl Cluster {
     /// Starts a new, empty node.
     pub async fn add(&mut self) {
         let node = self.nodes.len();
-        let mut machine = Machine::with_log(&self.data_folder(node));
+        let mut machine = Machine::with_log(&self.data_directory(node));
         machine.flags = vec![format!("--name=n{}", node + 1), "--log=info".to_owned()];
         machine.flags.extend_from_slice(&self.setting.options);
         if let Some(network) = &self.network {

@@ -99,7 +99,7 @@ pub async fn run(
     judge(&history, &agreed);
     for node in cluster.running() {
         assert_eq!(
-            strange_files(&cluster.data_folder(node)),
+            strange_files(&cluster.data_directory(node)),
             Vec::<String>::new()
         );
     }
@@ -134,8 +134,8 @@ fn judge(history: &History, agreed: &Agreed) {
 }
 
 /// Returns files in a data directory that do not belong to the store.
-fn strange_files(folder: &Path) -> Vec<String> {
-    let names = std::fs::read_dir(folder).unwrap();
+fn strange_files(directory: &Path) -> Vec<String> {
+    let names = std::fs::read_dir(directory).unwrap();
     let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     names.filter(|name| !is_of_store(name)).collect()
 }

@@ -46,10 +46,12 @@ async fn assert_refused(path: &Path, options: &[&str], words: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_error_for_a_newer_format_says_what_to_do() {
-    let folder = tempfile::tempdir().unwrap();
-    store(folder.path(), |batch| put_fact(batch, "store/format", 99));
+    let directory = tempfile::tempdir().unwrap();
+    store(directory.path(), |batch| {
+        put_fact(batch, "store/format", 99)
+    });
     assert_refused(
-        folder.path(),
+        directory.path(),
         &["--bootstrap"],
         &["format 99", "newer release"],
     )
@@ -58,15 +60,15 @@ async fn the_error_for_a_newer_format_says_what_to_do() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_error_for_the_store_of_another_node_says_what_to_do() {
-    let folder = tempfile::tempdir().unwrap();
-    store(folder.path(), |_| {});
+    let directory = tempfile::tempdir().unwrap();
+    store(directory.path(), |_| {});
     let options = ["--bootstrap", "--id", "00000000000000a1"];
     assert_refused(
-        folder.path(),
+        directory.path(),
         &options,
         &[
             "belongs to node 0000000000000007",
-            "check the data folder and the node id",
+            "check the data directory and the node id",
         ],
     )
     .await;
@@ -74,33 +76,36 @@ async fn the_error_for_the_store_of_another_node_says_what_to_do() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_error_for_an_unknown_column_family_says_what_to_do() {
-    let folder = tempfile::tempdir().unwrap();
-    drop(open(folder.path(), &[Family::DEFAULT, Family::LOCK]));
-    let words = ["column family \"lock\"", "choose another folder"];
-    assert_refused(folder.path(), &["--bootstrap"], &words).await;
-    store(&folder.path().join("member"), |_| {});
-    let words = ["column family \"hints\"", "choose another folder"];
-    assert_refused(&folder.path().join("member"), &["--standalone"], &words).await;
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path(), &[Family::DEFAULT, Family::LOCK]));
+    let words = ["column family \"lock\"", "choose another directory"];
+    assert_refused(directory.path(), &["--bootstrap"], &words).await;
+    store(&directory.path().join("member"), |_| {});
+    let words = ["column family \"hints\"", "choose another directory"];
+    assert_refused(&directory.path().join("member"), &["--standalone"], &words).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_without_a_column_family_assert_refused_and_left_unchanged() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let families = [Family::META, Family::OBJECTS, Family::TOMBSTONES];
-    let engine = std::sync::Arc::new(open(folder.path(), &families));
+    let engine = std::sync::Arc::new(open(directory.path(), &families));
     let store = ObjectStore::open(engine, StoreOptions::new(7, 7)).unwrap();
     store.close().unwrap();
     drop(store);
     for _ in 0..2 {
-        let words = ["without its column family \"hints\"", "restore the folder"];
-        assert_refused(folder.path(), &["--bootstrap"], &words).await;
+        let words = [
+            "without its column family \"hints\"",
+            "restore the directory",
+        ];
+        assert_refused(directory.path(), &["--bootstrap"], &words).await;
     }
 }
 
 /// Makes a data directory from the store of node 7, as from a snapshot made just now.
 fn restore(to: &Path) {
-    let folder = tempfile::tempdir().unwrap();
-    restore_from(folder.path(), to);
+    let directory = tempfile::tempdir().unwrap();
+    restore_from(directory.path(), to);
 }
 
 fn restore_from(snapshot: &Path, to: &Path) {
@@ -127,13 +132,13 @@ async fn a_snapshot_is_restored_into_a_mount_point() {
 
 /// As in a systemd service: the directory is a symbolic link.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_restored_through_a_link_for_the_owner_of_the_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    let link = folder.path().join("link");
-    let real = folder.path().join("real");
+async fn a_snapshot_is_restored_through_a_link_for_the_owner_of_the_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let link = directory.path().join("link");
+    let real = directory.path().join("real");
     std::fs::create_dir(&real).unwrap();
     symlink(&real, &link).unwrap();
-    // Without the privilege the folder still belongs to this user.
+    // Without the privilege the directory still belongs to this user.
     let _ = chown(&real, Some(65_532), Some(65_532));
     restore(&link);
     assert!(link.is_symlink());
@@ -147,14 +152,14 @@ async fn a_snapshot_is_restored_through_a_link_for_the_owner_of_the_folder() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_restore_can_be_repeated() {
-    let folder = tempfile::tempdir().unwrap();
-    let draft = folder.path().join("restoring");
+    let directory = tempfile::tempdir().unwrap();
+    let draft = directory.path().join("restoring");
     std::fs::create_dir(&draft).unwrap();
     std::fs::write(draft.join("CURRENT"), "MANIFEST-000005").unwrap();
     let words = ["unfinished restore", "run `dynamokv restore` again"];
-    assert_refused(folder.path(), &["--bootstrap"], &words).await;
+    assert_refused(directory.path(), &["--bootstrap"], &words).await;
     // Snapshots may be on the disk of the data.
-    restore_from(&folder.path().join("snapshots/monday"), folder.path());
+    restore_from(&directory.path().join("snapshots/monday"), directory.path());
     assert!(!draft.exists());
-    assert_node_7(&Process::start(folder.path(), MEMBER).await).await;
+    assert_node_7(&Process::start(directory.path(), MEMBER).await).await;
 }

@@ -13,9 +13,9 @@ use program::{Dynamokv, exit};
 use support::{TestNode, config};
 
 /// Creates a snapshot of a node with 100 keys.
-async fn snapshot(folder: &Path) -> String {
+async fn snapshot(directory: &Path) -> String {
     let options = RocksOptions::default();
-    let disk = RocksEngine::open(folder.join("n1"), Family::CLUSTER, &options).unwrap();
+    let disk = RocksEngine::open(directory.join("n1"), Family::CLUSTER, &options).unwrap();
     let disk: Arc<dyn Engine> = Arc::new(disk);
     let mut alone = config("n1");
     alone.bootstrap = true;
@@ -24,14 +24,14 @@ async fn snapshot(folder: &Path) -> String {
     alone.write_quorum = 1;
     let node = TestNode::try_start(alone, Arc::clone(&disk)).await.unwrap();
     node.client().fill_with(100, "kept").await;
-    let made = folder.join("monday");
+    let made = directory.join("monday");
     disk.checkpoint(&made).unwrap();
     made.to_str().unwrap().to_owned()
 }
 
 /// Flips a bit of the largest table, which has the records.
-fn damage(folder: &str) {
-    let files = std::fs::read_dir(folder).unwrap();
+fn damage(directory: &str) {
+    let files = std::fs::read_dir(directory).unwrap();
     let tables = files
         .map(|file| file.unwrap().path())
         .filter(|path| path.extension().is_some_and(|end| end == "sst"));
@@ -45,10 +45,10 @@ fn damage(folder: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn verify_and_restore_work_and_report_damage() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let shell = Dynamokv::through(["127.0.0.1:1"]);
-    let made = snapshot(folder.path()).await;
-    let to = folder.path().join("restored");
+    let made = snapshot(directory.path()).await;
+    let to = directory.path().join("restored");
     let to = to.to_str().unwrap();
 
     let nowhere = shell.run(&["verify", to]).await;
@@ -84,6 +84,6 @@ async fn verify_and_restore_work_and_report_damage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rocksdb_folders_of_all_releases_open() {
+async fn the_rocksdb_directories_of_all_releases_open() {
     releases::check_all("rocksdb").await;
 }

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use dynamokv::storage::{
-    self, Engine, Family, FolderKind, ObjectStore, VerifyReport, open_folder, open_folder_read_only,
+    self, DirectoryKind, Engine, Family, ObjectStore, VerifyReport, open_directory,
+    open_directory_read_only,
 };
 use dynamokv::{Rejoin, Restore};
 use dynamokv_api::command;
@@ -19,7 +20,7 @@ use crate::output::{Screen, note};
 use crate::view::{Rejoins, Restored, Verified};
 
 pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
-    check_folder(&args.from, "restore")?;
+    check_directory(&args.from, "restore")?;
     if args.tombstone_grace_s.is_some() && args.new_cluster_id.is_some() {
         note("warning: --tombstone-grace-s has no effect with --new-cluster-id");
     }
@@ -30,7 +31,7 @@ pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
     // The restore itself says why a snapshot cannot be opened.
     let saved_grace_s = || {
         Some(Restore::saved_grace_s(
-            &*open_folder_read_only(&args.from).ok()?,
+            &*open_directory_read_only(&args.from).ok()?,
         ))
     };
     if let Some(grace_s) = args.tombstone_grace_s.or_else(saved_grace_s) {
@@ -51,7 +52,7 @@ pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
 
 /// Verifies the snapshot, not the copy, whose opening may have dropped a damaged end of its log.
 fn check_snapshot(RestoreArgs { from, to, .. }: &RestoreArgs) -> Result<()> {
-    let report = open_folder_read_only(from).and_then(|engine| ObjectStore::verify(&*engine));
+    let report = open_directory_read_only(from).and_then(|engine| ObjectStore::verify(&*engine));
     let error = match report {
         Ok(report) if report.is_intact() => return Ok(()),
         Ok(_) => Error::Damaged(from.clone()),
@@ -67,14 +68,14 @@ fn check_snapshot(RestoreArgs { from, to, .. }: &RestoreArgs) -> Result<()> {
 }
 
 pub(super) fn rejoin(args: &RejoinArgs, screen: &Screen) -> Result<()> {
-    check_folder(&args.folder, "restore")?;
+    check_directory(&args.directory, "restore")?;
     if args.tombstone_grace_s.is_some() && args.force {
         note("warning: --tombstone-grace-s has no effect with --force");
     }
 
-    // Opening a folder without a store for writing would create one.
+    // Opening a directory without a store for writing would create one.
     let saved_grace_s =
-        Restore::saved_grace_s(&*open_folder_read_only(&args.folder).map_err(storage_error)?);
+        Restore::saved_grace_s(&*open_directory_read_only(&args.directory).map_err(storage_error)?);
     let mut order = Rejoin::new(now_ms()?);
     order.force = args.force;
     order.grace_ms = args
@@ -82,33 +83,33 @@ pub(super) fn rejoin(args: &RejoinArgs, screen: &Screen) -> Result<()> {
         .unwrap_or(saved_grace_s)
         .saturating_mul(1_000);
 
-    let node = change_store(&args.folder, Family::CLUSTER, |engine| {
+    let node = change_store(&args.directory, Family::CLUSTER, |engine| {
         dynamokv::rejoin(engine, &order).map_err(|error| match error {
             dynamokv::Error::Rejoin { .. } => Error::Refused(error.to_string()),
             other => Error::Failed(other.to_string()),
         })
     })?;
-    printed(screen.show(&Rejoins::new(&args.folder, &node.to_string())))
+    printed(screen.show(&Rejoins::new(&args.directory, &node.to_string())))
 }
 
 /// Opens a store for writing. That creates files even if the change then fails.
 fn change_store<T>(
-    folder: &Path,
+    directory: &Path,
     families: impl IntoIterator<Item = Family>,
     change: impl FnOnce(Arc<dyn Engine>) -> Result<T>,
 ) -> Result<T> {
-    let engine = open_folder(folder, families).map_err(storage_error);
+    let engine = open_directory(directory, families).map_err(storage_error);
     let changed = engine.and_then(|engine| change(engine.into()));
-    owner::hand_over(folder, folder)?;
+    owner::hand_over(directory, directory)?;
     changed
 }
 
-/// Fails for a folder of which "it has no store" would mislead: one that is closed to the caller, or
-/// has backups.
-fn check_folder(folder: &Path, backup_command: &str) -> Result<()> {
-    let name = folder.display();
-    let entries = match folder.read_dir() {
-        Ok(entries) if FolderKind::of(folder).is_none() => entries,
+/// Fails for a directory of which "it has no store" would mislead: one that is closed to the
+/// caller, or has backups.
+fn check_directory(directory: &Path, backup_command: &str) -> Result<()> {
+    let name = directory.display();
+    let entries = match directory.read_dir() {
+        Ok(entries) if DirectoryKind::of(directory).is_none() => entries,
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             let hint = "run the command with sudo, or as the user of the node";
             return Err(Error::Usage(format!("{name}: {error}")).with_hint(hint));
@@ -116,8 +117,8 @@ fn check_folder(folder: &Path, backup_command: &str) -> Result<()> {
         _ => return Ok(()),
     };
 
-    let is_backup = |folder: &Path| folder.join("manifest.json").exists();
-    if is_backup(folder) || entries.flatten().any(|entry| is_backup(&entry.path())) {
+    let is_backup = |directory: &Path| directory.join("manifest.json").exists();
+    if is_backup(directory) || entries.flatten().any(|entry| is_backup(&entry.path())) {
         let message = format!("{name} holds a backup, not a snapshot or a data directory");
         let fitting = command!("dynamokv backup {} --from {}", backup_command, name);
         return Err(Error::Usage(message).with_hint(format!("use `{fitting}`")));
@@ -136,20 +137,20 @@ fn storage_error(error: storage::Error) -> Error {
 /// Prints the result even if there is damage, which makes the command fail unless a loss is
 /// accepted.
 pub(super) fn verify(args: &VerifyArgs, screen: &Screen) -> Result<()> {
-    check_folder(&args.folder, "verify")?;
-    let engine = open_folder_read_only(&args.folder).map_err(storage_error)?;
+    check_directory(&args.directory, "verify")?;
+    let engine = open_directory_read_only(&args.directory).map_err(storage_error)?;
     let report = ObjectStore::verify(engine.as_ref()).map_err(storage_error)?;
     let mut families = engine.families();
     drop(engine);
 
-    let mut verified = Verified::new(&args.folder, &report);
+    let mut verified = Verified::new(&args.directory, &report);
     if args.accept_loss && report.keys_unknown {
         if report.owner.is_some() || families.is_empty() {
             families.extend(Family::CLUSTER);
             families.sort();
             families.dedup();
         }
-        verified.loss_accepted = change_store(&args.folder, families, |engine| {
+        verified.loss_accepted = change_store(&args.directory, families, |engine| {
             dynamokv::accept_loss(engine).map_err(|error| Error::Failed(error.to_string()))
         })?;
     } else if args.accept_loss {
@@ -160,7 +161,7 @@ pub(super) fn verify(args: &VerifyArgs, screen: &Screen) -> Result<()> {
     if report.is_intact() || verified.loss_accepted {
         return shown;
     }
-    let error = Error::Damaged(args.folder.clone());
+    let error = Error::Damaged(args.directory.clone());
     Err(if report.keys_unknown {
         error.with_hint(UNKNOWN_KEYS)
     } else if has_only_lost_values(&report) {

@@ -100,17 +100,17 @@ async fn copies_of_running_nodes_need_the_loss_accepted() {
 
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_folder_that_others_could_read_becomes_private() {
+async fn a_directory_that_others_could_read_becomes_private() {
     use std::os::unix::fs::PermissionsExt;
 
-    let folder = tempfile::tempdir().unwrap();
-    fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    fs::set_permissions(&directory, fs::Permissions::from_mode(0o755)).unwrap();
     let mut config = config("n1");
     config.single = true;
     config.engine = EngineKind::Log;
-    config.data_dir = folder.path().to_owned();
+    config.data_dir = directory.path().to_owned();
 
     TestNode::new(config, None).restart().await.unwrap();
-    let mode = folder.path().metadata().unwrap().permissions().mode();
+    let mode = directory.path().metadata().unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o750);
 }

@@ -11,11 +11,11 @@ const YEAR_S: u64 = 365 * 24 * 60 * 60;
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     /// The snapshot to restore, as written by `dynamokv snapshot`
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIRECTORY")]
     pub(crate) from: PathBuf,
     /// The data directory to create. If it exists, it may contain only `lost+found` and the
     /// snapshot
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIRECTORY")]
     pub(crate) to: PathBuf,
     /// Convert the data to this storage engine, `log` or `rocksdb` [default: the snapshot's engine]
     #[arg(long, value_name = "ENGINE")]
@@ -38,7 +38,7 @@ fn cluster_id(text: &str) -> Result<NonZeroU64, String> {
 #[derive(Debug, Args)]
 pub(crate) struct RejoinArgs {
     /// Data directory of the removed node; its new id is written there
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     /// Refuse a node that was removed longer ago [default: its `tombstone-grace-s`]
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..=YEAR_S))]
     pub(crate) tombstone_grace_s: Option<u64>,
@@ -50,7 +50,7 @@ pub(crate) struct RejoinArgs {
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
     /// A data directory or a snapshot
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     /// Let a node without other replicas start although it has lost writes. Keys may then have
     /// outdated values, and deleted keys may reappear
     #[arg(long)]

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use super::Listing;
 
 #[derive(Debug, Clone)]
-pub(super) struct Folder(PathBuf);
+pub(super) struct Directory(PathBuf);
 
-impl Folder {
+impl Directory {
     pub(super) fn new(path: &str) -> Self {
         Self(path.into())
     }
@@ -44,8 +44,8 @@ impl Folder {
 
     pub(super) async fn put(&self, bytes: Bytes) -> Result<(), String> {
         self.run(move |path| {
-            let folder = folder_of(path);
-            create_folder(folder)?;
+            let directory = directory_of(path);
+            create_directory(directory)?;
             let mut partial = path.as_os_str().to_owned();
             partial.push(format!(".{}.partial", process::id()));
             let written = File::create(&partial).and_then(|mut file| {
@@ -55,7 +55,7 @@ impl Folder {
             });
             // A full disk gets its room back.
             written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
-            sync_folder(folder)
+            sync_directory(directory)
         })
         .await
     }
@@ -80,7 +80,9 @@ impl Folder {
                 // Another command may have renamed it.
                 let found = if_exists(entry.path().metadata())?;
                 match (entry.file_name().into_string(), found) {
-                    (Ok(name), Some(found)) if found.is_dir() => drop(listing.folders.insert(name)),
+                    (Ok(name), Some(found)) if found.is_dir() => {
+                        drop(listing.directories.insert(name))
+                    }
                     (Ok(name), Some(found)) => drop(listing.files.insert(name, found.len())),
                     _ => {}
                 }
@@ -99,14 +101,14 @@ impl Folder {
         let result = result.unwrap_or_else(|error| Err(error.into()));
         result.map_err(|error| match error.kind() {
             ErrorKind::PermissionDenied => {
-                format!("{error}; run the command as the owner of the folder, or with sudo")
+                format!("{error}; run the command as the owner of the directory, or with sudo")
             }
             _ => error.to_string(),
         })
     }
 }
 
-impl fmt::Display for Folder {
+impl fmt::Display for Directory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.display().fmt(f)
     }
@@ -119,27 +121,27 @@ fn if_exists<R>(result: io::Result<R>) -> io::Result<Option<R>> {
     }
 }
 
-fn folder_of(path: &Path) -> &Path {
+fn directory_of(path: &Path) -> &Path {
     let parent = path.parent().filter(|parent| *parent != Path::new(""));
     parent.unwrap_or(Path::new("."))
 }
 
-/// Creates a folder durably, for its owner alone: a backup has all data.
-fn create_folder(path: &Path) -> io::Result<()> {
+/// Creates a directory durably, for its owner alone: a backup has all data.
+fn create_directory(path: &Path) -> io::Result<()> {
     if path.exists() {
         return Ok(());
     }
-    create_folder(folder_of(path))?;
+    create_directory(directory_of(path))?;
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(path)?;
-    sync_folder(folder_of(path))
+    sync_directory(directory_of(path))
 }
 
-fn sync_folder(path: &Path) -> io::Result<()> {
+fn sync_directory(path: &Path) -> io::Result<()> {
     match File::open(path)?.sync_all() {
-        // Some network file systems sync no folders.
+        // Some network file systems sync no directories.
         Err(error)
             if matches!(
                 error.kind(),

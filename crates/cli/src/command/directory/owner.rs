@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::error::Result;
 
-/// Gives what root owns of a store to the owner of the folder `model`.
+/// Gives what root owns of a store to the owner of the directory `model`.
 #[cfg(unix)]
 pub(super) fn hand_over(store: &Path, model: &Path) -> Result<()> {
     use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! The certificates in the folder of an authority, and those that they have replaced.
+//! The certificates in the directory of an authority, and those that they have replaced.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,17 +13,17 @@ use crate::command::token::days;
 use crate::error::{Error, Result};
 use crate::output::{Ink, Tone, View, lines};
 
-/// The subfolder for replaced certificates.
+/// The subdirectory for replaced certificates.
 const PREVIOUS: &str = "previous";
 
-pub(super) fn path_of(folder: &Path, name: &str) -> PathBuf {
-    folder.join(format!("{name}.crt"))
+pub(super) fn path_of(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("{name}.crt"))
 }
 
 /// Copies a certificate that is about to be replaced, since it stays valid and only its serial
 /// number can deny it. Returns that number, or `None` if there is no such certificate.
-pub(super) fn keep_previous(folder: &Path, name: &str) -> Result<Option<String>> {
-    let path = path_of(folder, name);
+pub(super) fn keep_previous(directory: &Path, name: &str) -> Result<Option<String>> {
+    let path = path_of(directory, name);
     let Ok(CertificateInfo {
         serial,
         identity: Some(_),
@@ -33,7 +33,7 @@ pub(super) fn keep_previous(folder: &Path, name: &str) -> Result<Option<String>>
         return Ok(None);
     };
 
-    let previous = folder.join(PREVIOUS);
+    let previous = directory.join(PREVIOUS);
     let copy = path_of(&previous, &format!("{name}.{serial}"));
     fs::create_dir_all(&previous).map_err(Error::io(previous.display()))?;
     let keep = || {
@@ -46,12 +46,12 @@ pub(super) fn keep_previous(folder: &Path, name: &str) -> Result<Option<String>>
     Ok(Some(serial))
 }
 
-pub(super) fn list(folder: &Path) -> Result<Listed> {
-    let certificates = read_all(folder)?;
+pub(super) fn list(directory: &Path) -> Result<Listed> {
+    let certificates = read_all(directory)?;
 
-    let subfolder = folder.join(PREVIOUS);
-    let mut previous = if subfolder.is_dir() {
-        read_all(&subfolder)?
+    let subdirectory = directory.join(PREVIOUS);
+    let mut previous = if subdirectory.is_dir() {
+        read_all(&subdirectory)?
     } else {
         Vec::new()
     };
@@ -66,15 +66,15 @@ pub(super) fn list(folder: &Path) -> Result<Listed> {
     })
 }
 
-fn read_all(folder: &Path) -> Result<Vec<InFolder>> {
-    let unreadable = || Error::io(folder.display());
+fn read_all(directory: &Path) -> Result<Vec<InDirectory>> {
+    let unreadable = || Error::io(directory.display());
     let mut certificates = Vec::new();
-    for file in fs::read_dir(folder).map_err(unreadable())? {
+    for file in fs::read_dir(directory).map_err(unreadable())? {
         let path = file.map_err(unreadable())?.path();
         if path.extension().is_some_and(|ending| ending == "crt") {
             let info = CertificateInfo::read(&path).map_err(failed)?;
             let left = info.not_after.duration_since(SystemTime::now());
-            certificates.push(InFolder {
+            certificates.push(InDirectory {
                 certificate: path,
                 identity: info.identity.map(|identity| identity.to_string()),
                 serial: info.serial,
@@ -87,16 +87,16 @@ fn read_all(folder: &Path) -> Result<Vec<InFolder>> {
     Ok(certificates)
 }
 
-/// The certificates in a folder.
+/// The certificates in a directory.
 #[derive(Debug, Serialize)]
 pub(super) struct Listed {
-    certificates: Vec<InFolder>,
+    certificates: Vec<InDirectory>,
     /// Replaced certificates that have not expired.
-    previous: Vec<InFolder>,
+    previous: Vec<InDirectory>,
 }
 
 #[derive(Debug, Serialize)]
-struct InFolder {
+struct InDirectory {
     certificate: PathBuf,
     /// The name and roles that it states.
     identity: Option<String>,
@@ -107,14 +107,14 @@ struct InFolder {
 impl Listed {
     /// Returns the serial numbers of the certificates that this current one has replaced.
     pub(super) fn previous_of(&self, serial: &str) -> Vec<String> {
-        let number = |of: &InFolder| serial_number(&of.serial).ok();
+        let number = |of: &InDirectory| serial_number(&of.serial).ok();
         let mut current = self.certificates.iter();
         let Some(current) = current.find(|it| number(it).as_deref() == Some(serial)) else {
             return Vec::new();
         };
 
         let name = current.certificate.file_stem();
-        let is_same = |old: &&InFolder| old.certificate.with_extension("").file_stem() == name;
+        let is_same = |old: &&InDirectory| old.certificate.with_extension("").file_stem() == name;
         self.previous
             .iter()
             .filter(is_same)

@@ -61,7 +61,8 @@ impl View for Rejoins {
 /// The contents and the damage of a store.
 #[derive(Debug, Serialize)]
 pub(crate) struct Verified {
-    folder: String,
+    #[serde(rename = "folder")]
+    directory: String,
     intact: bool,
     records: u64,
     /// Size of the stored records, including keys.
@@ -150,7 +151,7 @@ struct CutShort {
 }
 
 impl Verified {
-    pub(crate) fn new(folder: &Path, report: &VerifyReport) -> Self {
+    pub(crate) fn new(directory: &Path, report: &VerifyReport) -> Self {
         let cut_short = report.cut_short.iter().map(|(family, reason)| CutShort {
             family: family.to_string(),
             reason: reason.to_string(),
@@ -166,7 +167,7 @@ impl Verified {
         let listed = listed.take(LOST_LISTED_MAX);
 
         Self {
-            folder: folder.display().to_string(),
+            directory: directory.display().to_string(),
             intact: report.is_intact(),
             records: report.records,
             bytes: report.bytes,
@@ -212,7 +213,7 @@ impl View for Verified {
     fn human(&self, ink: Ink) -> String {
         let mut text = format!(
             "{}: {} of {} in all, {}, ",
-            self.folder,
+            self.directory,
             counted(self.records, "record", "records"),
             bytes(self.bytes),
             counted(self.other_entries, "other entry", "other entries"),

@@ -1,11 +1,12 @@
-//! Copies the folder of a snapshot into the data directory, and activates it when it is complete.
+//! Copies the directory of a snapshot into the data directory, and activates it when it is
+//! complete.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use dynamokv_storage::{Draft, Family, FolderKind, open_folder};
+use dynamokv_storage::{DirectoryKind, Draft, Family, open_directory};
 
 use super::convert::convert;
 use super::{Restore, refused, restore_on};
@@ -20,12 +21,12 @@ use crate::{EngineKind, Error};
 /// The files belong to the owner of the directory.
 ///
 /// # Errors
-/// [`Error::Restore`] names the folder that prevents the restore; [`Error::Storage`] if the
+/// [`Error::Restore`] names the directory that prevents the restore; [`Error::Storage`] if the
 /// snapshot cannot be opened.
 pub fn restore(request: &Restore) -> Result<(), Error> {
     let snapshot = &request.snapshot;
     let data_dir = &request.data_dir;
-    if FolderKind::of(snapshot).is_none() {
+    if DirectoryKind::of(snapshot).is_none() {
         return Err(refused(
             snapshot,
             "it is not a snapshot: it contains no store",
@@ -90,7 +91,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn prepare(draft: &Path, request: &Restore) -> Result<(), Error> {
-    let engine = open_folder(draft, Family::CLUSTER)?;
+    let engine = open_directory(draft, Family::CLUSTER)?;
     restore_on(engine.into(), request)
 }
 

@@ -1,13 +1,14 @@
 //! Detects a start on a copy of the data directory, which may lack later votes.
 //!
-//! The store records the *identity* of its folder: the inode and birth time of a file that
+//! The store records the *identity* of its directory: the inode and birth time of a file that
 //! snapshots omit. A copy of the files has another identity, or none.
 //!
 //! - A copy of a running node counts as a [lost disk](crate::registers::lost_votes).
 //! - A copy from after a clean stop is what a move leaves. The node keeps its votes if its
 //!   [restart ticket](super::restart_ticket) is redeemed, and otherwise catches up first.
 //!
-//! A block device that is rolled back keeps the identity. Only `require-catch-up` guards against that.
+//! A block device that is rolled back keeps the identity. Only `require-catch-up` guards against
+//! that.
 //!
 //! Invariant: the new identity is saved only with or after the loss of the votes.
 
@@ -24,17 +25,18 @@ use crate::base::saved_state;
 use crate::cluster::settings::Metadata;
 use crate::registers::Registers;
 
-/// The file whose inode tells the folder from its copies. It is empty.
+/// The file whose inode tells the directory from its copies. It is empty.
 const FILE: &str = "ORIGINAL";
-/// The identity, as a big-endian number. Missing in the data of earlier releases, and after a restore.
+/// The identity, as a big-endian number. Missing in the data of earlier releases, and after a
+/// restore.
 const IDENTITY: &str = "cluster/folder";
 
 /// Returns the identity of a data directory. Creates the file if it is missing.
-pub(crate) fn identity_of(folder: &Path) -> Result<u128, Error> {
-    let identity = identity_of_file(&folder.join(FILE));
+pub(crate) fn identity_of(directory: &Path) -> Result<u128, Error> {
+    let identity = identity_of_file(&directory.join(FILE));
     identity.map_err(|error| {
         Error::Storage(StorageError::NotWritable {
-            path: folder.into(),
+            path: directory.into(),
             reason: error.to_string().into(),
         })
     })
@@ -42,7 +44,7 @@ pub(crate) fn identity_of(folder: &Path) -> Result<u128, Error> {
 
 fn identity_of_file(path: &Path) -> io::Result<u128> {
     if !path.exists() {
-        // A file that a power loss has taken would make the folder pass for a copy.
+        // A file that a power loss has taken would make the directory pass for a copy.
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         file.sync_all()?;
         dynamokv_security::durable::sync_name(path)?;
@@ -66,7 +68,7 @@ pub(crate) struct Moved {
     identity: u128,
 }
 
-/// Compares the identity of the folder with the saved one. Must run before the votes are loaded.
+/// Compares the identity of the directory with the saved one. Must run before the votes are loaded.
 pub(crate) fn check(store: &ObjectStore, identity: u128) -> Result<Option<Moved>, Error> {
     let saved = store.meta_get(IDENTITY)?;
     if saved.as_deref() == Some(&identity.to_be_bytes()) {
@@ -92,7 +94,7 @@ pub(crate) fn check(store: &ObjectStore, identity: u128) -> Result<Option<Moved>
 }
 
 impl Moved {
-    /// Makes the folder the original. Must run in the quarantine.
+    /// Makes the directory the original. Must run in the quarantine.
     pub(crate) fn settle(
         self,
         registers: &Registers,
@@ -112,7 +114,7 @@ impl Moved {
     }
 }
 
-/// Lets the next start take its folder for the original. Not synced.
+/// Lets the next start take its directory for the original. Not synced.
 pub(super) fn forget(store: &ObjectStore) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta_removal(&mut batch, IDENTITY);

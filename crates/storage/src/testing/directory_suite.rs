@@ -1,4 +1,4 @@
-//! Conformance suite of engines that keep their files in a folder.
+//! Conformance suite of engines that keep their files in a directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,19 +25,19 @@ const COMPACTION_ROUNDS: u64 = 100;
 /// Checks that an engine has flushed writes in its files, that it loses nothing in silence when
 /// these are damaged, and that it releases descriptors and disk space.
 ///
-/// `folder` must be empty. `open` opens an engine with [`FAMILIES`](super::FAMILIES) that stores
+/// `directory` must be empty. `open` opens an engine with [`FAMILIES`](super::FAMILIES) that stores
 /// values uncompressed or cannot compress random bytes. Its files should be as small as it allows,
 /// down to 64 KiB, and it may keep 160 of them open.
 ///
 /// # Panics
 /// If a promise is broken, with its name.
-pub fn folder_suite(folder: &Path, open: impl Fn(&Path) -> Result<Box<dyn Engine>>) {
-    check_folder(folder, &open, COMPACTION_ROUNDS);
+pub fn directory_suite(directory: &Path, open: impl Fn(&Path) -> Result<Box<dyn Engine>>) {
+    check_directory(directory, &open, COMPACTION_ROUNDS);
 }
 
-pub(super) fn check_folder(folder: &Path, open: Open<'_>, compaction_rounds: u64) {
+pub(super) fn check_directory(directory: &Path, open: Open<'_>, compaction_rounds: u64) {
     let check = |promise, check: &dyn Fn(&Path, Open<'_>)| {
-        let own = folder.join("check");
+        let own = directory.join("check");
         fs::create_dir(&own).unwrap();
         check_promise(promise, || check(&own, open));
         fs::remove_dir_all(own).unwrap();
@@ -53,15 +53,15 @@ pub(super) fn check_folder(folder: &Path, open: Open<'_>, compaction_rounds: u64
     check("a missing file is reported", &a_missing_file_is_reported);
     check("a flipped bit is reported", &a_flipped_bit_is_reported);
     check("descriptors are bounded", &descriptors_are_bounded);
-    check("deletes release disk space", &|folder, open| {
-        room_comes_back_after_deletes(folder, open, compaction_rounds);
+    check("deletes release disk space", &|directory, open| {
+        room_comes_back_after_deletes(directory, open, compaction_rounds);
     });
 }
 
 /// A copy of the files of an open engine is what the end of its process would leave.
-fn flushed_writes_are_in_the_files(folder: &Path, open: Open<'_>) {
-    let running = folder.join("running");
-    let killed = folder.join("killed");
+fn flushed_writes_are_in_the_files(directory: &Path, open: Open<'_>) {
+    let running = directory.join("running");
+    let killed = directory.join("killed");
     let key = Bytes::from("key");
     let value = Bytes::from("flushed");
 
@@ -74,9 +74,9 @@ fn flushed_writes_are_in_the_files(folder: &Path, open: Open<'_>) {
     assert_eq!(found, Some(value));
 }
 
-fn a_log_that_was_cut_short_is_reported_until_a_write(folder: &Path, open: Open<'_>) {
-    let stopped = folder.join("stopped");
-    let killed = folder.join("killed");
+fn a_log_that_was_cut_short_is_reported_until_a_write(directory: &Path, open: Open<'_>) {
+    let stopped = directory.join("stopped");
+    let killed = directory.join("killed");
     let mut dice = Dice::new(1);
     let [old, new] = [(); 2].map(|()| random(&mut dice, 100));
     let key = Bytes::from("key");
@@ -89,34 +89,37 @@ fn a_log_that_was_cut_short_is_reported_until_a_write(folder: &Path, open: Open<
     write_synced(engine.as_ref(), &new);
     copy(&stopped, &killed);
     drop(engine);
-    for folder in [stopped, killed] {
-        let what = folder.display();
+    for directory in [stopped, killed] {
+        let what = directory.display();
         let cut = |file: &PathBuf| {
             let bytes = fs::read(file).unwrap();
             let place = bytes.windows(new.len()).position(|found| found == new)?;
             fs::write(file, &bytes[..place]).ok()
         };
-        assert!(files(&folder).iter().filter_map(cut).count() > 0, "{what}");
+        assert!(
+            files(&directory).iter().filter_map(cut).count() > 0,
+            "{what}"
+        );
         for opening in 1..=3 {
-            let is_reported = open(&folder).unwrap().lost_synced_writes();
+            let is_reported = open(&directory).unwrap().lost_synced_writes();
             assert!(is_reported, "{what}: opening {opening} reports no loss");
         }
-        write_synced(open(&folder).unwrap().as_ref(), &new);
-        let engine = open(&folder).unwrap();
+        write_synced(open(&directory).unwrap().as_ref(), &new);
+        let engine = open(&directory).unwrap();
         assert!(!engine.lost_synced_writes(), "{what}: it was reported");
         assert_eq!(engine.get(&FAMILY, &key).unwrap(), Some(new.clone()));
     }
 }
 
-fn a_missing_file_is_reported(folder: &Path, open: Open<'_>) {
-    damage_each_file(folder, open, 1, |file, _| {
+fn a_missing_file_is_reported(directory: &Path, open: Open<'_>) {
+    damage_each_file(directory, open, 1, |file, _| {
         fs::remove_file(file).unwrap();
         "is missing".to_owned()
     });
 }
 
-fn a_flipped_bit_is_reported(folder: &Path, open: Open<'_>) {
-    damage_each_file(folder, open, 4, |file, dice| {
+fn a_flipped_bit_is_reported(directory: &Path, open: Open<'_>) {
+    damage_each_file(directory, open, 4, |file, dice| {
         let mut bytes = fs::read(file).unwrap();
         let place = dice.below(bytes.len());
         if let Some(byte) = bytes.get_mut(place) {
@@ -129,13 +132,13 @@ fn a_flipped_bit_is_reported(folder: &Path, open: Open<'_>) {
 
 /// Damages one file at a time in copies of a store. `damage` returns what it did.
 fn damage_each_file(
-    folder: &Path,
+    directory: &Path,
     open: Open<'_>,
     times: usize,
     damage: fn(&Path, &mut Dice) -> String,
 ) {
-    let whole = folder.join("whole");
-    let damaged = folder.join("damaged");
+    let whole = directory.join("whole");
+    let damaged = directory.join("damaged");
     let mut dice = Dice::new(2);
     let (last, history) = overwrite_and_delete(&whole, open, &mut dice);
     for file in files(&whole) {
@@ -155,14 +158,14 @@ fn damage_each_file(
 
 /// Writes the same keys in several lives of an engine. Returns the content, and all puts.
 fn overwrite_and_delete(
-    folder: &Path,
+    directory: &Path,
     open: Open<'_>,
     dice: &mut Dice,
 ) -> (Content, Vec<(Bytes, Bytes)>) {
     let mut last = Content::new();
     let mut history = Vec::new();
     for _ in 0..3 {
-        let engine = open(folder).unwrap();
+        let engine = open(directory).unwrap();
         for number in 0..100 {
             let key = Bytes::from(format!("key {}", dice.below(200)));
             let value = dice.percent(85).then(|| random(dice, 1_000));
@@ -213,26 +216,26 @@ fn check_content(engine: &dyn Engine, last: &Content, history: &[(Bytes, Bytes)]
 }
 
 /// Checks nothing on a system without `/proc`.
-fn descriptors_are_bounded(folder: &Path, open: Open<'_>) {
+fn descriptors_are_bounded(directory: &Path, open: Open<'_>) {
     const OPEN_MAX: usize = 160;
     const KEYS: usize = 2 * OPEN_MAX;
-    let folder = folder.canonicalize().unwrap();
+    let directory = directory.canonicalize().unwrap();
     let check = |when: &str| {
         let descriptors = fs::read_dir("/proc/self/fd").into_iter().flatten();
         let targets = descriptors.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
-        let open = targets.filter(|file| file.starts_with(&folder)).count();
+        let open = targets.filter(|file| file.starts_with(&directory)).count();
         assert!(open <= OPEN_MAX, "{open} files are open {when}");
     };
     let key = |number: usize| Bytes::from(number.to_string());
     let value = random(&mut Dice::new(3), 64 << 10);
-    let engine = open(&folder).unwrap();
+    let engine = open(&directory).unwrap();
     for number in 0..KEYS {
         write(engine.as_ref(), &key(number), Some(&value));
         engine.sync().unwrap();
     }
     check("after writes");
     drop(engine);
-    let engine = open(&folder).unwrap();
+    let engine = open(&directory).unwrap();
     check("after the opening");
     for number in 0..KEYS {
         assert!(engine.get(&FAMILY, &key(number)).unwrap() == Some(value.clone()));
@@ -240,10 +243,10 @@ fn descriptors_are_bounded(folder: &Path, open: Open<'_>) {
     check("after reads");
 }
 
-fn room_comes_back_after_deletes(folder: &Path, open: Open<'_>, rounds: u64) {
+fn room_comes_back_after_deletes(directory: &Path, open: Open<'_>, rounds: u64) {
     const VALUES: u64 = 32;
     const VALUE_BYTES: usize = 64 << 10;
-    let engine = open(folder).unwrap();
+    let engine = open(directory).unwrap();
     let mut dice = Dice::new(4);
     // An engine may need time or further writes before it compacts, so it gets more of both.
     let has_shrunk = (1..=rounds).any(|round| {
@@ -256,7 +259,7 @@ fn room_comes_back_after_deletes(folder: &Path, open: Open<'_>, rounds: u64) {
         engine.sync().unwrap();
         std::thread::sleep(Duration::from_millis(20 * round));
         let size = |file: &PathBuf| Some(file.metadata().ok()?.len());
-        let used: u64 = files(folder).iter().filter_map(size).sum();
+        let used: u64 = files(directory).iter().filter_map(size).sum();
         used < round * VALUES * VALUE_BYTES as u64 / 4
     });
     assert!(has_shrunk, "deleted values keep their disk space");
@@ -276,8 +279,8 @@ fn random(dice: &mut Dice, bytes: usize) -> Bytes {
     numbers.flatten().take(bytes).collect()
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).unwrap();
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).unwrap();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| file.is_file());
     files.sort();
