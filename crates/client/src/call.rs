@@ -17,11 +17,11 @@ use crate::deadline::Deadlines;
 use crate::degraded::too_few_replicas;
 use crate::prepare::Prepared;
 use crate::probe::SLOW;
-use crate::repeat::{Age, Unresolved};
 use crate::retry::{Attempt, Kind, RetryState, Step, retry};
 use crate::shared::Shared;
 use crate::sharing::SHARED_MAX;
 use crate::transport::{AttemptError, Cause, Transport};
+use crate::unknown_outcome::{Age, Unresolved};
 use crate::wire::{Completed, Marks, Received, Reply, Request, Stamped};
 use crate::{Error, Options, QuorumMode, Result, Topology, crdt, quiet, route};
 
@@ -56,9 +56,9 @@ pub(crate) struct Started {
 
 impl Started {
     /// Records that the caller has sent the write before, with an unknown outcome.
-    pub(crate) fn begin_as_repeat(&mut self) {
-        self.deadlines.begin_as_repeat();
-        self.operation.begin_as_repeat();
+    pub(crate) fn begin_as_retry(&mut self) {
+        self.deadlines.begin_as_retry();
+        self.operation.begin_as_retry();
     }
 
     /// Records that the caller gets the outcome.
@@ -122,18 +122,18 @@ impl<T: Transport> Shared<T> {
         let mut kind = prepared.kind;
         let mut ticket = None;
         let mut age = Age::new(None, now);
-        let mut is_repeat = false;
+        let mut is_retry = false;
         if let Some(identity) = prepared.request.identity() {
             age = identity.age(now);
-            is_repeat = identity.is_repeat();
-            if kind == (Kind::Write { repeatable: true }) && identity.needs_key() {
+            is_retry = identity.is_retry();
+            if kind == (Kind::Write { retryable: true }) && identity.needs_key() {
                 *identity.idempotency_key = ticket.insert(self.slots.take()).key();
             } else if identity.idempotency_key.is_empty() {
-                kind = Kind::Write { repeatable: false };
+                kind = Kind::Write { retryable: false };
             }
         }
-        let cluster = match is_repeat.then(|| age.now()).flatten() {
-            Some(age) => self.cluster_of_repeat(age),
+        let cluster = match is_retry.then(|| age.now()).flatten() {
+            Some(age) => self.cluster_of_retry(age),
             None => self.cluster_id(),
         };
 
@@ -171,7 +171,7 @@ impl<T: Transport> Shared<T> {
             operation.prolong_attempts();
         }
         if prepared.is_linearizable() {
-            operation.repeat_anywhere();
+            operation.retry_anywhere();
         }
 
         let mut started = Started {
@@ -188,8 +188,8 @@ impl<T: Transport> Shared<T> {
             wait: quiet::wait_of(&prepared.request),
             start: now,
         };
-        if is_repeat {
-            started.begin_as_repeat();
+        if is_retry {
+            started.begin_as_retry();
         }
         started
     }
@@ -541,7 +541,7 @@ impl<T: Transport> Shared<T> {
         }
         self.note_failure(node, failed.cause, started.operation.last_timeout());
         if self.state.lock().breakers.is_avoided(node) {
-            started.operation.repeat_anywhere();
+            started.operation.retry_anywhere();
         }
 
         let failed = failed.at(&self.topology().names().of(node));

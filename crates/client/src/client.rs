@@ -12,9 +12,9 @@ use tonic::transport::Channel;
 
 use crate::default_transport::Link;
 use crate::prepare::{invalid, versions};
-use crate::repeat::Age;
 use crate::resolver::resolve_siblings;
 use crate::shared::Shared;
+use crate::unknown_outcome::Age;
 use crate::{
     ClientConfig, Context, DefaultTransport, Error, Grpc, KeepSiblings, NewValue, Options,
     QuorumMode, Reason, Resolver, Result, Seen, Topology, Transport, Versions, Written, refresh,
@@ -34,7 +34,7 @@ pub struct Client<T = DefaultTransport> {
     pub(crate) keeps_ttl: bool,
     pub(crate) allows_unread: bool,
     /// Of a handle whose writes are repeats.
-    pub(crate) repeats: Option<Age>,
+    pub(crate) retries: Option<Age>,
     pub(crate) resolver: Arc<dyn Resolver>,
 }
 
@@ -133,7 +133,7 @@ impl<T: Transport> Client<T> {
             ttl: None,
             keeps_ttl: false,
             allows_unread: false,
-            repeats: None,
+            retries: None,
             resolver: Arc::new(KeepSiblings),
         }
     }
@@ -327,13 +327,13 @@ impl<T: Transport> Client<T> {
             }
             Ok(seen) if seen.degraded => self.delete_unseen(key, &seen).await?,
             // The first attempt could still delete a later value. The repeat outlasts its deadline.
-            Ok(seen) if seen.last_writer && self.repeats.is_some() => {
+            Ok(seen) if seen.last_writer && self.retries.is_some() => {
                 self.delete_with(key, &seen.context).await?
             }
             // The node looks for items. It also learns a named idempotency key, without which a
             // second delivery would delete a later value.
             Ok(seen)
-                if self.repeats.is_none() && (!seen.is_linearizable || self.names_its_writes()) =>
+                if self.retries.is_none() && (!seen.is_linearizable || self.names_its_writes()) =>
             {
                 self.delete_any(key).await?;
                 return Ok(None);
@@ -341,7 +341,7 @@ impl<T: Transport> Client<T> {
             Ok(_) => return self.delete_nothing(key).await,
             // The first attempt may have deleted a value beside the counter, set or map.
             Err(Error::Precondition(details))
-                if details.reason == Reason::WrongType && self.repeats.is_some() =>
+                if details.reason == Reason::WrongType && self.retries.is_some() =>
             {
                 return Ok(None);
             }
@@ -420,7 +420,7 @@ impl<T> Clone for Client<T> {
             ttl: self.ttl,
             keeps_ttl: self.keeps_ttl,
             allows_unread: self.allows_unread,
-            repeats: self.repeats,
+            retries: self.retries,
             resolver: Arc::clone(&self.resolver),
         }
     }

@@ -74,7 +74,7 @@ impl<T: Transport> Shared<T> {
     }
 
     /// Returns the cluster in which a write began that is repeated at this `age`.
-    pub(crate) fn cluster_of_repeat(&self, age: Duration) -> u64 {
+    pub(crate) fn cluster_of_retry(&self, age: Duration) -> u64 {
         let change = self.state.lock().cluster_change;
         let later = change.filter(|change| change.at.elapsed() < age);
         later.map_or_else(|| self.cluster_id(), |change| change.from)

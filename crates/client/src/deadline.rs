@@ -72,7 +72,7 @@ impl Deadlines {
 
     /// Records that the application has sent the write before, maybe from another process. Those
     /// attempts began before the next one, and so end before it.
-    pub(crate) fn begin_as_repeat(&mut self) {
+    pub(crate) fn begin_as_retry(&mut self) {
         self.follows_a_call = true;
     }
 

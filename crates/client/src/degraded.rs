@@ -65,7 +65,7 @@ impl<T: Transport> Client<T> {
         let error = nothing_seen();
         if seen.last_writer {
             self.delete_unread(key, error).await
-        } else if self.repeats.is_some() && !seen.context.is_empty() {
+        } else if self.retries.is_some() && !seen.context.is_empty() {
             // The read may have found the tombstone of the first attempt.
             let written = self.delete_with(key, &seen.context).await?;
             Ok(written.after_read(seen.degraded))
@@ -92,7 +92,7 @@ impl<T: Transport> Client<T> {
             ..Options::default()
         };
         let mut client = self.with(options);
-        client.repeats = None;
+        client.retries = None;
 
         let mut delete = client.prepare_delete(UNUSED_KEY.into(), &Context::new());
         // A silent node must not turn the answer of the next one into an unknown outcome.

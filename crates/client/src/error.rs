@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dynamokv_api::{Failure, Reason};
 use dynamokv_quorum::{Answer, ErrorKind};
 
-use crate::repeat::Unresolved;
+use crate::unknown_outcome::Unresolved;
 
 /// Why a call failed. [`outcome`](Error::outcome) tells whether it had an effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

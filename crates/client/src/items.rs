@@ -190,7 +190,7 @@ impl<T: Transport> Client<T> {
             let mut prepared = Prepared {
                 token: self.token(&key),
                 kind: Kind::Write {
-                    repeatable: self.options.idempotency != Idempotency::Off,
+                    retryable: self.options.idempotency != Idempotency::Off,
                 },
                 request: Request::DeleteRange(pb::DeleteRangeRequest {
                     keyspace: self.keyspace().to_owned(),
@@ -207,8 +207,8 @@ impl<T: Transport> Client<T> {
             let mut started = self
                 .shared
                 .begin(&mut prepared, &self.options, Instant::now());
-            if self.repeats.is_some() {
-                started.begin_as_repeat();
+            if self.retries.is_some() {
+                started.begin_as_retry();
             }
 
             let completed = self.shared.run(started, prepared).await;

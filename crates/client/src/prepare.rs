@@ -113,13 +113,13 @@ impl<T: Transport> Client<T> {
         if let (Idempotency::Key(key), Some(identity)) = (idempotency, request.identity()) {
             identity.idempotency_key.clone_from(key);
         }
-        if let Some(age) = self.repeats {
+        if let Some(age) = self.retries {
             request.mark_repeated(age);
         }
-        let repeatable = *idempotency != Idempotency::Off;
+        let retryable = *idempotency != Idempotency::Off;
         Prepared {
             token,
-            kind: Kind::Write { repeatable },
+            kind: Kind::Write { retryable },
             request,
         }
     }

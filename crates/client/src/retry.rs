@@ -16,8 +16,8 @@ use crate::{ClientConfig, Details, Error, Reason};
 pub(crate) enum Kind {
     /// May always be repeated.
     Read,
-    /// May be repeated if `repeatable`, or if it was not applied.
-    Write { repeatable: bool },
+    /// May be repeated if `retryable`, or if it was not applied.
+    Write { retryable: bool },
 }
 
 /// The next step of a request.
@@ -74,7 +74,7 @@ pub(crate) struct RetryState {
     /// Whether an attempt may have been applied.
     uncertain: bool,
     /// Whether the caller has made such an attempt before.
-    is_repeat: bool,
+    is_retry: bool,
     /// Whether the node that reports an unknown outcome gets the next attempt.
     stays: bool,
     /// Whether the next retry at another node takes no token.
@@ -111,7 +111,7 @@ impl RetryState {
             sent: 0,
             tried: Vec::new(),
             uncertain: false,
-            is_repeat: false,
+            is_retry: false,
             stays: true,
             moves_freely: true,
             finished: false,
@@ -201,7 +201,7 @@ impl RetryState {
     /// earlier attempts, and needs the refusal as it is.
     pub(crate) fn refuse(&mut self, refusal: AttemptError) {
         self.in_flight = self.in_flight.saturating_sub(1);
-        self.is_repeat = false;
+        self.is_retry = false;
         self.last = Some(refusal);
         self.finished = true;
     }
@@ -219,13 +219,13 @@ impl RetryState {
     }
 
     /// Records that the caller has sent the write before, with an unknown outcome.
-    pub(crate) fn begin_as_repeat(&mut self) {
-        self.is_repeat = true;
+    pub(crate) fn begin_as_retry(&mut self) {
+        self.is_retry = true;
     }
 
     /// Repeats an unknown write at another node, if its key remembers the attempts itself or
     /// its node is avoided.
-    pub(crate) fn repeat_anywhere(&mut self) {
+    pub(crate) fn retry_anywhere(&mut self) {
         self.stays = false;
     }
 
@@ -296,7 +296,7 @@ impl RetryState {
 
     /// Returns whether an attempt may have been applied.
     pub(crate) fn is_uncertain(&self) -> bool {
-        self.uncertain || self.is_repeat
+        self.uncertain || self.is_retry
     }
 
     /// The timeout of the latest attempt.
@@ -328,7 +328,7 @@ impl RetryState {
         let is_write = self.kind != Kind::Read;
         let kind = match failed.cause {
             Cause::Said(kind) if failed.failure.is_final() => kind,
-            _ if self.is_repeat && !is_mistaken(&failed.failure) => ErrorKind::Unknown,
+            _ if self.is_retry && !is_mistaken(&failed.failure) => ErrorKind::Unknown,
             _ if self.uncertain || (is_write && silent) => ErrorKind::Unknown,
             // A failed read has no effect that could be unknown.
             Cause::NotSent | Cause::Lost | Cause::Said(ErrorKind::Unknown) => ErrorKind::NotApplied,
@@ -399,8 +399,8 @@ fn after(kind: Kind, cause: Cause) -> Next {
         (_, Retry::Never) => Next::Fail,
         (_, Retry::Safe) if cause == Cause::NotSent => Next::Elsewhere,
         (_, Retry::Safe) => Next::ElsewhereLater,
-        (Kind::Write { repeatable: false }, Retry::IfIdempotent) => Next::Fail,
-        (Kind::Write { repeatable: true }, _) if cause == Cause::Said(ErrorKind::Unknown) => {
+        (Kind::Write { retryable: false }, Retry::IfIdempotent) => Next::Fail,
+        (Kind::Write { retryable: true }, _) if cause == Cause::Said(ErrorKind::Unknown) => {
             Next::SameLater
         }
         (_, Retry::IfIdempotent) => Next::Elsewhere,

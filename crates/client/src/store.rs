@@ -153,7 +153,7 @@ impl<T: Transport> Client<T> {
             request => Prepared {
                 token,
                 kind: match is_write {
-                    true => Kind::Write { repeatable: true },
+                    true => Kind::Write { retryable: true },
                     false => Kind::Read,
                 },
                 request,

@@ -40,14 +40,15 @@ pub struct Attempt {
     /// Attempts that are further apart belong to two requests that have used one id.
     pub window_s: u64,
     /// Whether the request is known to have had another attempt.
-    pub is_repeat: bool,
+    #[cfg_attr(feature = "serde", serde(rename = "is_repeat"))]
+    pub is_retry: bool,
 }
 
 impl Attempt {
     /// A context remembers so many of the latest requests whose values were replaced.
     pub const LATEST_MAX: usize = 4;
     /// Beside them, it remembers so many of the latest that are known to have been repeated.
-    pub const REPEATS_MAX: usize = 16;
+    pub const RETRIES_MAX: usize = 16;
 
     /// Creates an attempt that is not known to be a repeat.
     pub const fn new(id: u64, time: HybridTime, window_s: u64) -> Self {
@@ -55,7 +56,7 @@ impl Attempt {
             id,
             time,
             window_s,
-            is_repeat: false,
+            is_retry: false,
         }
     }
 
@@ -67,14 +68,14 @@ impl Attempt {
     fn merge(&mut self, other: &Self) {
         self.time = self.time.max(other.time);
         self.window_s = self.window_s.max(other.window_s);
-        self.is_repeat |= other.is_repeat;
+        self.is_retry |= other.is_retry;
     }
 
     #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice([self.id.to_le_bytes(), self.time.0.to_le_bytes()].as_flattened());
         let window_s = self.window_s.min(u64::MAX >> 1);
-        varint::put(out, window_s << 1 | u64::from(self.is_repeat));
+        varint::put(out, window_s << 1 | u64::from(self.is_retry));
     }
 
     #[inline(always)]
@@ -86,7 +87,7 @@ impl Attempt {
             id,
             time,
             window_s: packed >> 1,
-            is_repeat: packed & 1 == 1,
+            is_retry: packed & 1 == 1,
         })
     }
 }
@@ -152,7 +153,7 @@ impl<A: Ord + Clone> Marks<A> {
         let mut own = mark.attempt;
         for (_, seen) in core::mem::take(&mut self.standing).iter() {
             match &mut own {
-                Some(own) if is_own(seen) => own.is_repeat = true,
+                Some(own) if is_own(seen) => own.is_retry = true,
                 _ => self.replace(seen),
             }
         }
@@ -178,10 +179,10 @@ impl<A: Ord + Clone> Marks<A> {
     }
 
     /// Notes that the request with this id was repeated.
-    pub(crate) fn note_repeat(&mut self, id: u64) {
+    pub(crate) fn note_retry(&mut self, id: u64) {
         let standing = self.standing.iter_mut().map(|(_, attempt)| attempt);
         for attempt in standing.chain(self.replaced.iter_mut()) {
-            attempt.is_repeat |= attempt.id == id;
+            attempt.is_retry |= attempt.id == id;
         }
     }
 
@@ -208,7 +209,7 @@ impl<A: Ord + Clone> Marks<A> {
             let oldest = replaced.iter().min_by_key(|attempt| attempt.time);
             if let Some(&Attempt {
                 id,
-                is_repeat: false,
+                is_retry: false,
                 ..
             }) = oldest
             {
@@ -219,11 +220,11 @@ impl<A: Ord + Clone> Marks<A> {
 
         replaced.sort_unstable_by_key(|attempt| Reverse((attempt.time, attempt.id)));
         let mut all = 0;
-        let mut repeats = 0;
+        let mut retries = 0;
         replaced.retain(|attempt| {
             all += 1;
-            repeats += usize::from(attempt.is_repeat);
-            all <= Attempt::LATEST_MAX || attempt.is_repeat && repeats <= Attempt::REPEATS_MAX
+            retries += usize::from(attempt.is_retry);
+            all <= Attempt::LATEST_MAX || attempt.is_retry && retries <= Attempt::RETRIES_MAX
         });
         replaced.sort_unstable_by_key(|attempt| attempt.id);
     }
@@ -231,7 +232,7 @@ impl<A: Ord + Clone> Marks<A> {
     /// Refuses marks that were read in another form than the canonical one.
     #[inline]
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let rule = if self.replaced.len() > Attempt::LATEST_MAX + Attempt::REPEATS_MAX {
+        let rule = if self.replaced.len() > Attempt::LATEST_MAX + Attempt::RETRIES_MAX {
             "at most 20 replaced requests are kept"
         } else if !self.standing.is_sorted_by(|(a, _), (b, _)| a < b)
             || !self.replaced.is_sorted_by(|a, b| a.id < b.id)
@@ -342,8 +343,8 @@ mod tests {
             let mut marks = Marks::<u64>::new();
             let mut oracle = BTreeMap::new();
             for round in rounds {
-                for (id, time, is_repeat) in round {
-                    let attempt = Attempt { is_repeat, ..Attempt::new(id, HybridTime(time), 1) };
+                for (id, time, is_retry) in round {
+                    let attempt = Attempt { is_retry, ..Attempt::new(id, HybridTime(time), 1) };
                     marks.replace(&attempt);
                     oracle.entry(id).or_insert(attempt).merge(&attempt);
                 }
@@ -352,9 +353,9 @@ mod tests {
                 let all = oracle.clone();
                 oracle.retain(|_, own| {
                     let later = all.values().filter(|at| (at.time, at.id) > (own.time, own.id));
-                    let later_repeats = later.clone().filter(|at| at.is_repeat).count();
+                    let later_retries = later.clone().filter(|at| at.is_retry).count();
                     later.count() < Attempt::LATEST_MAX
-                        || own.is_repeat && later_repeats < Attempt::REPEATS_MAX
+                        || own.is_retry && later_retries < Attempt::RETRIES_MAX
                 });
                 prop_assert!(marks.replaced.iter().eq(oracle.values()));
             }
@@ -377,7 +378,7 @@ mod tests {
             .standing
             .push((Dot::new(5, 6), Attempt::new(7, HybridTime(8), 9)));
         marks.replaced.push(Attempt {
-            is_repeat: true,
+            is_retry: true,
             ..Attempt::new(10, HybridTime(11), 12)
         });
 

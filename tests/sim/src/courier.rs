@@ -25,7 +25,7 @@ pub(crate) struct Request {
     pub(crate) has_stream: bool,
     /// Whether the request may arrive twice. If not, it shares one connection with its
     /// cancellation, and is not begun if both arrive together.
-    pub(crate) repeatable: bool,
+    pub(crate) retryable: bool,
     /// Whether it is begun in spite of its cancellation, if its connection has held it.
     pub(crate) outlives_caller: bool,
     /// Whether it passes a proxy, which may stall it, and never cancels it.
@@ -42,7 +42,7 @@ impl Request {
             bytes,
             load: bytes,
             has_stream: true,
-            repeatable: true,
+            retryable: true,
             outlives_caller: false,
             has_proxy: false,
             names_cluster: false,
@@ -96,7 +96,7 @@ pub(crate) async fn carry<R, F>(
         bytes,
         load,
         has_stream,
-        repeatable,
+        retryable,
         outlives_caller,
         has_proxy,
         names_cluster,
@@ -130,7 +130,7 @@ where
             return;
         }
         sleep(arrives).await;
-        if !repeatable && !has_proxy && answer.is_closed() {
+        if !retryable && !has_proxy && answer.is_closed() {
             if !(fate.is_held && outlives_caller) {
                 world.note(from, format_args!("has cancelled {what} at n{place}"));
                 return;
@@ -140,7 +140,7 @@ where
         let served = visit(&world, &to, names_cluster, (bytes, limit), &serve).await;
 
         // A second copy of the request finds that the first was served.
-        let again = fate.again.filter(|_| repeatable);
+        let again = fate.again.filter(|_| retryable);
         match served {
             Ok(reply) => {
                 world.note(Place::Node(place), format_args!("answers {from} {what}"));

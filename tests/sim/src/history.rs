@@ -106,7 +106,7 @@ pub struct Write {
     /// What was written, unique to the attempt and its retries; `None` for a delete.
     pub body: Option<Bytes>,
     /// Whether it carries an idempotency key: all attempts with this body are one write then.
-    pub repeatable: bool,
+    pub retryable: bool,
     /// What the client said it had seen.
     pub context: CausalContext,
     /// What was asked for.
@@ -271,7 +271,7 @@ impl History {
     /// also if its client does not.
     fn dots_of(&self, write: &Write) -> Vec<Dot> {
         let is_attempt = |(dot, seen): &(&Dot, &Moment)| {
-            write.repeatable
+            write.retryable
                 || **seen >= write.invoked
                     && !write.context.covers(dot)
                     && !self.acknowledged.contains(&(write.key, **dot))

@@ -82,7 +82,7 @@ impl Phone {
         };
         let request = courier::Request {
             // Over one connection it arrives once.
-            repeatable: false,
+            retryable: false,
             ..request
         };
         let carried = courier::carry(&self.world, from, (place, address), request, serve);

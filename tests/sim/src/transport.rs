@@ -205,7 +205,7 @@ impl ReplicaTransport for Wires {
         let asked = Request {
             // A duplicate of a forwarded write would be an attempt that its sender does not know
             // of.
-            repeatable: of_round.is_ok_and(|request| request.action.is_some()),
+            retryable: of_round.is_ok_and(|request| request.action.is_some()),
             ..Request::new("register".to_owned(), request.len()).on_shared_stream(request.len())
         };
         let serve = serve!(request => ask_acceptor(fence, request));
@@ -235,7 +235,7 @@ impl ReplicaTransport for Wires {
         let bytes = pb::ForwardPutRequest::from(request.clone()).encoded_len();
         let asked = Request {
             // It would be another write.
-            repeatable: false,
+            retryable: false,
             // The checkers of other keys take the end of a call for the end of its effects.
             outlives_caller: Key::of(&request.put.key).is_some()
                 || is_element(&request.put.key)
@@ -337,7 +337,7 @@ fn describe(fence: Fence, request: &PeerRequest) -> Request {
             let verb = if *redeem { "redeem" } else { "leave" };
             Request {
                 // Struck out once, it is not there for a second copy of the request.
-                repeatable: false,
+                retryable: false,
                 ..Request::new(format!("{verb} a ticket"), 0)
             }
         }

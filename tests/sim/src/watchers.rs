@@ -314,8 +314,8 @@ impl Watcher {
                         .any(|dot| replaced.covers(&dot))
                 }),
         };
-        let is_repeat = !known.token.is_empty() && *before == values;
-        if steps_back || is_repeat {
+        let is_retry = !known.token.is_empty() && *before == values;
+        if steps_back || is_retry {
             self.broken(&format!("{values:?} follows {before:?}"));
         }
 

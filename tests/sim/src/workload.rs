@@ -31,7 +31,7 @@ pub struct Client<K> {
     world: Option<Arc<World>>,
     /// Whether it repeats its writes elsewhere under an idempotency key, as the client library
     /// does.
-    repeats: bool,
+    retries: bool,
     /// Whether no other client writes while it reads.
     is_alone: bool,
     /// The places with which it is cut off. Empty if it reaches all nodes.
@@ -53,7 +53,7 @@ enum Attempt {
     /// Another write of the same value.
     Again,
     /// The write that began then, under this idempotency key, and whether it was sent before.
-    Repeatable(Moment, Bytes, bool),
+    Retryable(Moment, Bytes, bool),
 }
 
 /// What a request says of its context.
@@ -72,7 +72,7 @@ impl<K: Kv> Client<K> {
             dice: Dice::new(record.plan().seed, &format!("client {number}")),
             kv,
             world: None,
-            repeats: record.plan().has(Fault::RepeatedRequests),
+            retries: record.plan().has(Fault::RepeatedRequests),
             is_alone: false,
             side: Vec::new(),
             held: BTreeMap::new(),
@@ -395,7 +395,7 @@ impl<K: Kv> Client<K> {
         let mut body = format!("{number:012x}").into_bytes();
         body.resize(body.len() + bytes, b'.');
         let body = Bytes::from(body);
-        if self.repeats {
+        if self.retries {
             self.repeat(key, place, body, &given).await;
         } else {
             self.attempt(key, place, Some(body), &given).await;
@@ -406,8 +406,8 @@ impl<K: Kv> Client<K> {
     async fn repeat(&mut self, key: Key, mut place: usize, body: Bytes, given: &Given) {
         let idempotency_key = Bytes::copy_from_slice(&self.dice.number().to_be_bytes());
         let since = self.record.now();
-        for nth in 0..REPEATS_MAX {
-            let attempt = Attempt::Repeatable(since, idempotency_key.clone(), nth > 0);
+        for nth in 0..RETRIES_MAX {
+            let attempt = Attempt::Retryable(since, idempotency_key.clone(), nth > 0);
             let body = Some(body.clone());
             if !self.write(key, place, body, given, attempt).await {
                 return;
@@ -458,7 +458,7 @@ impl<K: Kv> Client<K> {
         let now = self.record.now();
 
         let (invoked, timeout_ms, idempotency_key) = match &attempt {
-            Attempt::Repeatable(since, key, _) => (*since, Some(ATTEMPT_TIMEOUT_MS), key.clone()),
+            Attempt::Retryable(since, key, _) => (*since, Some(ATTEMPT_TIMEOUT_MS), key.clone()),
             _ => (now, timeout_ms, Bytes::new()),
         };
         let (token, context) = match given {
@@ -466,13 +466,13 @@ impl<K: Kv> Client<K> {
             Given::Bad(token) => (token.clone(), CausalContext::new()),
         };
 
-        let repeatable = !idempotency_key.is_empty();
+        let retryable = !idempotency_key.is_empty();
         let id = self.record.history(|history| {
             history.begin(Write {
                 client: self.number,
                 key,
                 body: body.clone(),
-                repeatable,
+                retryable,
                 context: context.clone(),
                 quorum,
                 invoked,
@@ -503,10 +503,10 @@ impl<K: Kv> Client<K> {
                     timeout_ms,
                     return_values,
                     idempotency_key,
-                    repeated: matches!(attempt, Attempt::Repeatable(.., true)),
+                    repeated: matches!(attempt, Attempt::Retryable(.., true)),
                     ..PutRequest::default()
                 };
-                let patience = timeout_ms.filter(|_| repeatable).map(u64::from);
+                let patience = timeout_ms.filter(|_| retryable).map(u64::from);
                 let patience = patience.map_or(Duration::MAX, Duration::from_millis);
                 let reply = tokio::time::timeout(patience, self.kv.put(place, request));
                 let reply = reply.await.unwrap_or(Err(Unanswered::Silence));
@@ -661,5 +661,5 @@ const FIRST_PAGE_PER_MILLE: u32 = 300;
 const HELD_MAX: usize = 4;
 const ATTEMPTS_MAX: usize = 3;
 /// As the client library has them by default.
-const REPEATS_MAX: usize = 5;
+const RETRIES_MAX: usize = 5;
 const ATTEMPT_TIMEOUT_MS: u32 = 1_000;

@@ -60,7 +60,7 @@ pub(crate) struct Key {
 
 /// Options for retrying a write safely.
 #[derive(Debug, Args)]
-pub(crate) struct Repeat {
+pub(crate) struct Retry {
     /// Unique id of the write, 1 to 64 bytes; a write retried with the same id is applied only once
     /// [default: random]
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
@@ -132,7 +132,7 @@ pub(crate) struct PutArgs {
     #[arg(long, conflicts_with = "blind")]
     pub(crate) keep_ttl: bool,
     #[command(flatten)]
-    pub(crate) repeat: Repeat,
+    pub(crate) retry: Retry,
     #[command(flatten)]
     pub(crate) quorum: Quorum,
 }
@@ -150,7 +150,7 @@ pub(crate) struct TouchArgs {
     #[arg(long, value_name = "VERSION")]
     pub(crate) if_version: Option<u64>,
     #[command(flatten)]
-    pub(crate) repeat: Repeat,
+    pub(crate) retry: Retry,
     #[command(flatten)]
     pub(crate) quorum: Quorum,
 }
@@ -181,7 +181,7 @@ pub(crate) struct DeleteArgs {
     #[arg(long, value_name = "TEXT", requires = "items", conflicts_with_all = ONE_VALUE)]
     pub(crate) to: Option<KeyBytes>,
     #[command(flatten)]
-    pub(crate) repeat: Repeat,
+    pub(crate) retry: Retry,
     #[command(flatten)]
     pub(crate) quorum: Quorum,
 }

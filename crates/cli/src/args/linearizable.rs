@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::KeyBytes;
-use super::data::{Keyspace, Repeat};
+use super::data::{Keyspace, Retry};
 use super::time::ttl;
 use crate::node::Connect;
 
@@ -43,7 +43,7 @@ pub(crate) struct IncrementArgs {
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     pub(crate) ttl: Option<Duration>,
     #[command(flatten)]
-    pub(crate) repeat: Repeat,
+    pub(crate) retry: Retry,
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
 }
@@ -56,7 +56,7 @@ pub(crate) struct SettleArgs {
     /// The key
     pub(crate) key: KeyBytes,
     #[command(flatten)]
-    pub(crate) repeat: Repeat,
+    pub(crate) retry: Retry,
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
 }

@@ -38,7 +38,7 @@ pub(crate) use change::{
 };
 pub(crate) use console::{ConsoleArgs, EventsArgs, PageArgs, TopArgs};
 pub(crate) use data::{
-    DeleteArgs, GetArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs, Repeat, TouchArgs,
+    DeleteArgs, GetArgs, Key, KeysArgs, Keyspace, PutArgs, Quorum, RangeArgs, Retry, TouchArgs,
 };
 pub(crate) use directory::{RejoinArgs, RestoreArgs, VerifyArgs};
 pub(crate) use key::KeyBytes;

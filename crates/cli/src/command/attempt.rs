@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use dynamokv_api::command;
 use dynamokv_client::{Client, Idempotency, Options};
 
-use crate::args::{KeyBytes, Repeat};
+use crate::args::{KeyBytes, Retry};
 use crate::content::{BASE64_MARK, Content};
 use crate::error::Error;
 use crate::node::Connect;
@@ -17,26 +17,26 @@ pub(super) struct Attempt {
     /// Since the Unix epoch. The advice has this and not an age, which would be too low when it is
     /// followed: a key that has forgotten the write could then deny it.
     first_sent: Duration,
-    pub(super) is_repeat: bool,
+    pub(super) is_retry: bool,
 }
 
 impl Attempt {
-    pub(super) fn new(repeat: &Repeat) -> Self {
+    pub(super) fn new(retry: &Retry) -> Self {
         let random = |part| RandomState::new().hash_one(part);
         let drawn = || format!("@slot/{:016x}{:016x}/1", random(0), random(1));
-        let earlier = repeat.sent_ms.map(Duration::from_millis);
-        let earlier = earlier.or(repeat.age.map(|age| now().saturating_sub(age)));
+        let earlier = retry.sent_ms.map(Duration::from_millis);
+        let earlier = earlier.or(retry.age.map(|age| now().saturating_sub(age)));
         Self {
-            idempotency_key: repeat.idempotency_key.clone().unwrap_or_else(drawn),
+            idempotency_key: retry.idempotency_key.clone().unwrap_or_else(drawn),
             first_sent: earlier.unwrap_or_else(now),
-            is_repeat: earlier.is_some(),
+            is_retry: earlier.is_some(),
         }
     }
 
     /// The time since the first attempt; `None` if this is the first.
     pub(super) fn age(&self) -> Option<Duration> {
         let age = now().saturating_sub(self.first_sent);
-        self.is_repeat.then_some(age)
+        self.is_retry.then_some(age)
     }
 
     /// Returns a client whose next write is this attempt.
@@ -61,7 +61,7 @@ impl Attempt {
     ) -> Error {
         let error = match error {
             Error::Unknown(_) => error,
-            _ if self.is_repeat && error.is_not_done() => Error::Unknown(format!(
+            _ if self.is_retry && error.is_not_done() => Error::Unknown(format!(
                 "an earlier attempt may have been applied, and this one was not sent: {error}"
             )),
             _ => return error,

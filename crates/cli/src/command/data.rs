@@ -10,7 +10,7 @@ use super::crdt::RedisString;
 use super::failure::{failed, in_keyspace};
 use super::{crdt, delete_items, printed, whole_key};
 use crate::args::{
-    DeleteArgs, GetArgs, Key, KeyBytes, PutArgs, Quorum, RangeArgs, Repeat, TouchArgs,
+    DeleteArgs, GetArgs, Key, KeyBytes, PutArgs, Quorum, RangeArgs, Retry, TouchArgs,
 };
 use crate::content::{from_base64, read_value};
 use crate::error::{Error, Result};
@@ -125,7 +125,7 @@ pub(super) fn write_raw(screen: &Screen, bytes: &[u8]) -> Result<()> {
 pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
     let condition = args.if_version.or(args.if_absent.then_some(0));
     let write =
-        Write::new(&args.connect, &args.quorum, &args.key, &args.repeat).if_version(condition);
+        Write::new(&args.connect, &args.quorum, &args.key, &args.retry).if_version(condition);
     let value = value(args)?;
     let (client, key) = write.connect().await?;
     let mut client = with_ttl(client, args.ttl);
@@ -175,8 +175,8 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
 }
 
 pub(super) async fn touch(args: &TouchArgs, screen: &Screen) -> Result<()> {
-    let write = Write::new(&args.connect, &args.quorum, &args.key, &args.repeat)
-        .if_version(args.if_version);
+    let write =
+        Write::new(&args.connect, &args.quorum, &args.key, &args.retry).if_version(args.if_version);
     let (client, key) = write.connect().await?;
     let client = with_ttl(client, args.ttl);
     let writer = write.through(&client);
@@ -197,15 +197,15 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     if args.items {
         return delete_items::run(args, screen).await;
     }
-    let write = Write::new(&args.connect, &args.quorum, &args.key, &args.repeat)
-        .if_version(args.if_version);
+    let write =
+        Write::new(&args.connect, &args.quorum, &args.key, &args.retry).if_version(args.if_version);
     let (client, key) = write.connect().await?;
     let mut is_degraded = false;
     let (context, replaced) = match &args.context {
         Some(text) => (context_from("--context", text)?, None),
         None if args.if_version.is_some() => (Context::new(), None),
         None => {
-            let seen = seen_for_delete(&client, &args.quorum, key, write.attempt.is_repeat)
+            let seen = seen_for_delete(&client, &args.quorum, key, write.attempt.is_retry)
                 .await
                 .map_err(|error| write.advise(error))?;
             let Some(seen) = seen else {
@@ -251,12 +251,12 @@ struct Write<'a> {
 }
 
 impl<'a> Write<'a> {
-    fn new(connect: &'a Connect, quorum: &'a Quorum, key: &'a Key, repeat: &Repeat) -> Self {
+    fn new(connect: &'a Connect, quorum: &'a Quorum, key: &'a Key, retry: &Retry) -> Self {
         Self {
             connect,
             quorum,
             key,
-            attempt: Attempt::new(repeat),
+            attempt: Attempt::new(retry),
             has_condition: false,
         }
     }
@@ -413,10 +413,10 @@ async fn seen_for_delete(
     client: &Client,
     quorum: &Quorum,
     key: &KeyBytes,
-    is_repeat: bool,
+    is_retry: bool,
 ) -> Result<Option<Seen>> {
     // The first attempt may have deleted the value.
-    let suffices = |seen: &Seen| seen.values > 0 || is_repeat && !seen.degraded;
+    let suffices = |seen: &Seen| seen.values > 0 || is_retry && !seen.degraded;
     match client.seen(key.to_owned()).await {
         Ok(seen) => Ok(Some(seen).filter(suffices)),
         Err(error) if is_wrong_type(&error) => Ok(None),

@@ -19,7 +19,7 @@ pub(super) async fn run(command: &Command, screen: &Screen) -> Result<()> {
 }
 
 async fn increment(args: &IncrementArgs, screen: &Screen) -> Result<()> {
-    let attempt = Attempt::new(&args.repeat);
+    let attempt = Attempt::new(&args.retry);
     let keyspace = &args.keyspace.name;
     let key = &args.key;
     let advise = |error| attempt.advise(error, (&args.connect, keyspace, key), true);
@@ -39,7 +39,7 @@ async fn increment(args: &IncrementArgs, screen: &Screen) -> Result<()> {
 }
 
 async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
-    let attempt = Attempt::new(&args.repeat);
+    let attempt = Attempt::new(&args.retry);
     let keyspace = &args.keyspace.name;
     let key = &args.key;
 

@@ -78,7 +78,7 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
     let revoke_in_catalog = async |id| {
         let name = format!("token/{id}");
         let value = Some("revoked".to_owned());
-        order::change_setting(&admin, name, value, REPEAT).await
+        order::change_setting(&admin, name, value, RETRY).await
     };
 
     let id = u64::from_str_radix(&args.revoked, 16)
@@ -164,7 +164,7 @@ async fn page(admin: &Admin, request: TokensRequest) -> Result<TokensResponse> {
 
 /// Fits into a message with the longest roles.
 const PAGE_TOKENS: u32 = 3_000;
-const REPEAT: &str =
+const RETRY: &str =
     "retry the command until it succeeds; `dynamokv token list` shows only what this node has";
 const CHECK: &str = "check with `dynamokv token list` whether it was applied";
 

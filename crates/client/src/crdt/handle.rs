@@ -195,7 +195,7 @@ impl<T: Transport> Handle<T> {
         let is_write = action.method().is_write();
 
         let mut crdt = Crdt::new(self.kind, action);
-        crdt.attempt.repeated = is_write && self.client.repeats.is_some();
+        crdt.attempt.repeated = is_write && self.client.retries.is_some();
         if is_write && let Idempotency::Key(key) = &options.idempotency {
             crdt.attempt.idempotency_key = key.clone();
         }

@@ -14,7 +14,7 @@ pub use self::counter::Counter;
 use self::handle::Handle;
 pub use self::map::Map;
 pub(crate) use self::request::{
-    bytes_of, elements, is_repeatable_write, needs_deadline, needs_long_attempts, prepare,
+    bytes_of, elements, is_retryable_write, needs_deadline, needs_long_attempts, prepare,
     takes_turn,
 };
 pub use self::set::Set;

@@ -24,7 +24,7 @@ pub(crate) fn prepare(token: Token, message: pb::CrdtRequest, options: &mut Opti
     let kind = match message.action {
         Some(Action::Kinds(_) | Action::Get(_) | Action::List(_) | Action::Size(_)) => Kind::Read,
         _ => Kind::Write {
-            repeatable: is_repeatable_write(&message) && options.idempotency != Idempotency::Off,
+            retryable: is_retryable_write(&message) && options.idempotency != Idempotency::Off,
         },
     };
     Prepared {
@@ -46,7 +46,7 @@ pub(crate) fn elements(completed: Completed) -> Result<Elements> {
 }
 
 /// Returns whether the request is a write that takes an idempotency key.
-pub(crate) fn is_repeatable_write(request: &pb::CrdtRequest) -> bool {
+pub(crate) fn is_retryable_write(request: &pb::CrdtRequest) -> bool {
     matches!(
         request.action,
         Some(Action::Put(_) | Action::Remove(_) | Action::Delete(_) | Action::Expire(_))
@@ -55,7 +55,7 @@ pub(crate) fn is_repeatable_write(request: &pb::CrdtRequest) -> bool {
 
 /// Returns whether the request replaces what it reads, so that it must not begin late.
 pub(crate) fn needs_deadline(request: &pb::CrdtRequest) -> bool {
-    is_repeatable_write(request) || matches!(request.action, Some(Action::Set(_)))
+    is_retryable_write(request) || matches!(request.action, Some(Action::Set(_)))
 }
 
 /// Returns whether ending an attempt early gains nothing: no other attempt follows an unanswered

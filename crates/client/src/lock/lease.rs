@@ -8,8 +8,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Lock, Released};
-use crate::repeat::Unresolved;
 use crate::retry::Pauses;
+use crate::unknown_outcome::Unresolved;
 use crate::{Client, Idempotency, NewValue, Result, Transport};
 
 /// The key of a lock, as its holder knows it.
@@ -44,7 +44,7 @@ impl<T: Transport> Lease<T> {
         let mut client = client.sending_ttl(ttl);
         client.options.idempotency = Idempotency::Automatic;
         client.keeps_ttl = false;
-        client.repeats = None;
+        client.retries = None;
         Self {
             client,
             key,

@@ -22,8 +22,8 @@ fn causes() -> impl Strategy<Value = Cause> {
 fn kinds() -> impl Strategy<Value = Kind> {
     prop::sample::select(vec![
         Kind::Read,
-        Kind::Write { repeatable: true },
-        Kind::Write { repeatable: false },
+        Kind::Write { retryable: true },
+        Kind::Write { retryable: false },
     ])
 }
 
@@ -78,7 +78,7 @@ proptest! {
                         operation.no_node_left(now);
                         continue;
                     };
-                    if kind == (Kind::Write { repeatable: false }) {
+                    if kind == (Kind::Write { retryable: false }) {
                         prop_assert!(!failed.iter().any(|cause| may_be_applied(*cause)), "sent again after {:?}", failed);
                     }
                     if kind != Kind::Read {
@@ -180,7 +180,7 @@ impl Driven {
 
 #[test]
 fn an_unreachable_node_costs_neither_time_nor_budget() {
-    let mut driven = Driven::new(Kind::Write { repeatable: false }, None);
+    let mut driven = Driven::new(Kind::Write { retryable: false }, None);
     driven.retries = Budget::new(0.0, 0);
     let start = driven.now;
     for node in [1, 2, 3] {
@@ -192,7 +192,7 @@ fn an_unreachable_node_costs_neither_time_nor_budget() {
 
 #[test]
 fn a_write_with_unknown_outcome_is_retried_at_the_same_node() {
-    let mut driven = Driven::new(Kind::Write { repeatable: true }, None);
+    let mut driven = Driven::new(Kind::Write { retryable: true }, None);
     let start = driven.now;
     let first = driven.send();
     driven.fail(first, Cause::Said(ErrorKind::Unknown));
@@ -209,9 +209,9 @@ fn a_write_with_unknown_outcome_is_retried_at_the_same_node() {
 #[test]
 fn a_write_leaves_a_node_that_keeps_reporting_an_unknown_outcome() {
     for (is_linearizable, expected) in [(false, [1, 1, 2]), (true, [1, 2, 3])] {
-        let mut driven = Driven::new(Kind::Write { repeatable: true }, None);
+        let mut driven = Driven::new(Kind::Write { retryable: true }, None);
         if is_linearizable {
-            driven.operation.repeat_anywhere();
+            driven.operation.retry_anywhere();
         }
         for node in expected.map(NodeId) {
             assert_eq!(driven.send(), node);
@@ -222,7 +222,7 @@ fn a_write_leaves_a_node_that_keeps_reporting_an_unknown_outcome() {
 
 #[test]
 fn a_request_moves_to_another_node_once_without_budget() {
-    let write = Kind::Write { repeatable: true };
+    let write = Kind::Write { retryable: true };
     for (kind, cause, attempts) in [
         (write, Cause::Lost, 2),
         (write, Cause::Said(ErrorKind::Unknown), 2),
@@ -244,7 +244,7 @@ fn a_request_moves_to_another_node_once_without_budget() {
 fn only_a_final_refusal_ends_the_uncertainty() {
     use ErrorKind::{Invalid, Precondition, Unknown};
     // The refusal, and the error after a lost attempt and for a caller's repeat.
-    for (kind, reason, after_loss, of_repeat) in [
+    for (kind, reason, after_loss, of_retry) in [
         (Precondition, Reason::Settled, Precondition, Precondition),
         (
             Precondition,
@@ -256,10 +256,10 @@ fn only_a_final_refusal_ends_the_uncertainty() {
         (Precondition, Reason::FeatureOff, Unknown, Precondition),
         (Invalid, Reason::KeyspaceKind, Unknown, Invalid),
     ] {
-        for (is_repeat, expected) in [(false, after_loss), (true, of_repeat)] {
-            let mut driven = Driven::new(Kind::Write { repeatable: true }, None);
-            if is_repeat {
-                driven.operation.begin_as_repeat();
+        for (is_retry, expected) in [(false, after_loss), (true, of_retry)] {
+            let mut driven = Driven::new(Kind::Write { retryable: true }, None);
+            if is_retry {
+                driven.operation.begin_as_retry();
             } else {
                 let node = driven.send();
                 driven.fail(node, Cause::Lost);
@@ -309,7 +309,7 @@ fn timeouts_grow_with_the_request_but_leave_time_for_another_attempt() {
         let config = ClientConfig::default();
         let now = Instant::now();
         let timeout = Duration::from_secs(seconds);
-        let size = (Kind::Write { repeatable: true }, bytes);
+        let size = (Kind::Write { retryable: true }, bytes);
         let mut operation = RetryState::new(size, &config, now, timeout, None, 7);
         match operation.step(now, &mut Budget::new(0.0, 0)) {
             Step::Send(attempt) => attempt.timeout.as_millis(),

@@ -51,7 +51,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let content = idempotency::content_of(request);
         let window_s = self.shared.idempotency_window.as_secs();
         let mut attempt = Attempt::new(id.of_attempts(content), HybridTime(0), window_s);
-        attempt.is_repeat = terms.repeated;
+        attempt.is_retry = terms.repeated;
 
         // Repeat the first attempt if this node knows it.
         let recent = &self.shared.replica.objects().idempotency;
@@ -60,7 +60,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             if let Some(again) = self.apply_again(request, id, &first, order, attempt, role)? {
                 return Ok(again);
             }
-            attempt.is_repeat = true;
+            attempt.is_retry = true;
         }
 
         // Otherwise issue a dot, with a mark by which replicas recognize other attempts.
@@ -107,8 +107,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         // Rebuild the delta. The cache has only its hash, and not whether it was marked as a
         // repeat, so both forms are tried.
         let has_marks = replica.store().has_marks();
-        let deltas = [false, true].map(|is_repeat| {
-            attempt.is_repeat = is_repeat;
+        let deltas = [false, true].map(|is_retry| {
+            attempt.is_retry = is_retry;
             order.attempt = Some(attempt);
             order.delta(first.dot, value.clone(), &request.context, has_marks)
         });
@@ -127,7 +127,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             return Ok(None);
         };
 
-        state.note_repeat(attempt.id);
+        state.note_retry(attempt.id);
         let delta = Delta::from(state);
         let delta = if is_same { delta.of_write(id.0) } else { delta };
 

@@ -60,8 +60,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     ) -> Verdict {
         let has_marks = self.shared.replica.store().has_marks();
         let is_addition = crdt::is_addition(&request.key, request.content_type.as_deref());
-        let is_repeatable = has_marks && !is_addition && !planted::is("forwarded-once");
-        if is_repeatable && request.idempotency_key.is_none() {
+        let is_retryable = has_marks && !is_addition && !planted::is("forwarded-once");
+        if is_retryable && request.idempotency_key.is_none() {
             request.idempotency_key = Some(self.issue_idempotency_key());
         }
 

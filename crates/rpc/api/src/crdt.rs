@@ -211,7 +211,7 @@ impl Action {
     }
 
     /// Returns whether the action may be sent again after an unknown outcome.
-    pub fn is_repeatable(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         !matches!(self, Self::Add { .. } | Self::Set { .. })
     }
 

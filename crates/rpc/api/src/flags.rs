@@ -110,7 +110,7 @@ impl Write {
     }
 
     /// Returns whether an earlier attempt may have been applied.
-    pub fn is_repeat(&self) -> bool {
+    pub fn is_retry(&self) -> bool {
         self.repeated || self.settle || self.age.is_some()
     }
 

@@ -176,7 +176,7 @@ impl Mutation {
 
     /// Returns whether an earlier attempt may have been applied.
     #[inline]
-    pub fn is_repeat(&self) -> bool {
+    pub fn is_retry(&self) -> bool {
         self.attempt.repeated || self.asks_for_outcome()
     }
 

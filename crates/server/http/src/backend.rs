@@ -55,7 +55,7 @@ impl Backend {
     pub(crate) async fn send_linearizable(&self, mut request: Request) -> Result<Values, Failed> {
         let ticket = match &mut request.operation {
             Operation::Mutation(mutation)
-                if mutation.attempt.idempotency_key.is_empty() && !mutation.is_repeat() =>
+                if mutation.attempt.idempotency_key.is_empty() && !mutation.is_retry() =>
             {
                 let ticket = self.shared.slots.take();
                 mutation.attempt.idempotency_key = ticket.key();

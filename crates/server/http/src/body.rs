@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 
 use crate::backend::Backend;
 use crate::problem::Problem;
-use crate::{path, repeat};
+use crate::{path, retry};
 
 /// Reads the body of the request for `uri`, once the memory budget has room for it. `what` follows
 /// "the limit of" in an error.
@@ -35,7 +35,7 @@ pub(crate) async fn read(
     }
 
     let announced = body.size_hint().lower() as usize;
-    let refused = |error| Problem::from(repeat::unparsed(uri, Failure::from(error)));
+    let refused = |error| Problem::from(retry::unparsed(uri, Failure::from(error)));
     let read = async {
         let mut bytes = Vec::new();
         make_room(&mut bytes, announced, charge)

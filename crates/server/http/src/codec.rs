@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 
 use crate::activity::{ActiveRequest, Activity};
 use crate::problem::Problem;
-use crate::repeat;
+use crate::retry;
 use crate::stream::Stream;
 use crate::unread_body::UnreadBody;
 use crate::watch::parking::{self, Parking, Waiting};
@@ -287,7 +287,7 @@ pub(crate) async fn admit(State(limit): State<Limit>, request: Request, next: Ne
     match limit.admit(1) {
         Ok(_permit) => next.run(request).await,
         Err(error) => {
-            Problem::from(repeat::unparsed(request.uri(), Failure::from(error))).into_response()
+            Problem::from(retry::unparsed(request.uri(), Failure::from(error))).into_response()
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::path::{self, KeyPath};
 use crate::problem::Problem;
 use crate::query::{Mode, query};
 use crate::siblings::Sibling;
-use crate::{body, cursor, repeat};
+use crate::{body, cursor, retry};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -183,14 +183,14 @@ pub(crate) async fn delete_range(
             "{name}: a range has none; delete a single item by `keys/KEY?sort=SORT`"
         )));
     }
-    repeat::attempt(repeat::idempotency_key(&headers)?, false, None)?.check_removal()?;
+    retry::attempt(retry::idempotency_key(&headers)?, false, None)?.check_removal()?;
 
     let mut range = DeleteRange::default();
     let bounds = (bound(&uri, "from")?, bound(&uri, "to")?);
     (range.from, range.to) = cursor::rest_of_range(bounds, false, &options.cursor)?;
     range.read_quorum = options.r;
     let mut request = KeyPath::of(&uri)?.request(range, options.w, options.timeout_ms);
-    repeat::limit_removal(&mut request, &headers)?;
+    retry::limit_removal(&mut request, &headers)?;
 
     let deleted: Deleted = backend.send(request).await?;
     Ok(DeletedItems::response(&deleted))

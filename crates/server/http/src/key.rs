@@ -25,7 +25,7 @@ use crate::path::KeyPath;
 use crate::problem::{Failed, Problem};
 use crate::query::{Mode, query};
 use crate::siblings::{self, EXPIRES_HEADER, content_type};
-use crate::{body, context, cursor, etag, repeat};
+use crate::{body, context, cursor, etag, retry};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -293,10 +293,10 @@ async fn delete_all(
 
     let mut delete = DeleteKey::default();
     delete.from = cursor::next_name(options.cursor.as_deref().unwrap_or_default())?;
-    let idempotency_key = repeat::idempotency_key(headers)?;
-    delete.attempt = repeat::attempt(idempotency_key, options.repeated, options.age_ms)?;
+    let idempotency_key = retry::idempotency_key(headers)?;
+    delete.attempt = retry::attempt(idempotency_key, options.repeated, options.age_ms)?;
     let mut request = options.request(path, delete);
-    repeat::limit_removal(&mut request, headers)?;
+    retry::limit_removal(&mut request, headers)?;
 
     let deleted: Deleted = backend.send(request).await?;
     Ok(DeletedItems::response(&deleted))
@@ -315,7 +315,7 @@ impl WriteOptions {
 
     fn mutation(&self, action: Action, headers: &HeaderMap) -> Result<Mutation, Failure> {
         action.check_unused(&[("all", self.all), ("cursor", self.cursor.is_some())])?;
-        repeat::identify(action, headers, self.repeated, self.age_ms)
+        retry::identify(action, headers, self.repeated, self.age_ms)
     }
 
     fn request(&self, path: KeyPath, write: impl Into<Operation>) -> Request {

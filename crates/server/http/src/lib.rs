@@ -26,8 +26,8 @@ mod prefer;
 mod problem;
 mod query;
 mod refusal;
-mod repeat;
 mod request_ids;
+mod retry;
 #[cfg(test)]
 mod schemas;
 mod serve;

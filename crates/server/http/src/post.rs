@@ -16,7 +16,7 @@ use crate::condition::Conditions;
 use crate::path::KeyPath;
 use crate::problem::{Failed, Problem};
 use crate::query::{Mode, query};
-use crate::{context, etag, repeat};
+use crate::{context, etag, retry};
 
 /// `openapi.json` explains the fields.
 #[derive(Debug, Deserialize)]
@@ -102,7 +102,7 @@ impl PostOptions {
             }
         };
 
-        Ok(repeat::identify(
+        Ok(retry::identify(
             action,
             headers,
             self.repeated,

@@ -202,7 +202,7 @@ impl<'a> Keyspace<'a> {
             is_in_doubt |=
                 can_write && matches!(failure.kind, ErrorKind::Unknown | ErrorKind::Internal);
             if is_in_doubt
-                && matches!(&request.operation, Operation::Crdt(crdt) if !crdt.action.is_repeatable())
+                && matches!(&request.operation, Operation::Crdt(crdt) if !crdt.action.is_retryable())
             {
                 return Err(failure.into_unknown().into());
             }

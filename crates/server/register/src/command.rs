@@ -26,10 +26,10 @@ pub struct Command {
     pub first_ms: u64,
     /// Whether another attempt is known to have been made.
     #[prost(bool, tag = "6")]
-    pub is_repeat: bool,
+    pub is_retry: bool,
     /// Whether the caller can make other attempts without saying so.
     #[prost(bool, tag = "7")]
-    pub is_repeatable: bool,
+    pub is_retryable: bool,
     /// From this time on only a receipt answers the command, in milliseconds since the Unix epoch;
     /// 0 for never.
     #[doc(hidden)]
@@ -48,7 +48,7 @@ impl Command {
 
     /// Returns whether a refusal must be kept, so that no other attempt is applied after it.
     pub fn keeps_refusal(&self) -> bool {
-        self.is_repeat || self.is_repeatable
+        self.is_retry || self.is_retryable
     }
 }
 

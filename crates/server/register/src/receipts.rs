@@ -37,7 +37,7 @@ pub(crate) struct Receipts {
     forgotten_ms: u64,
     /// Likewise, of the writes that were repeated: their first attempts may still arrive.
     #[prost(uint64, tag = "3")]
-    forgotten_repeat_ms: u64,
+    forgotten_retry_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -79,7 +79,7 @@ impl Receipts {
 
     /// Returns whether receipts from before the first one would be forgotten by now: two windows
     /// have passed since, or all slots are in use.
-    pub(crate) fn has_outlasted_repeats(&self, now: &Now) -> bool {
+    pub(crate) fn has_outlasted_retries(&self, now: &Now) -> bool {
         let end_ms = self.forgotten_ms.saturating_add(now.kept_ms());
         Some(end_ms) < now.confirmed_ms || self.kept.len() >= SLOTS_MAX
     }
@@ -91,7 +91,7 @@ impl Receipts {
         };
 
         self.forgotten_ms = self.forgotten_ms.min(latest_ms);
-        self.forgotten_repeat_ms = self.forgotten_repeat_ms.min(latest_ms);
+        self.forgotten_retry_ms = self.forgotten_retry_ms.min(latest_ms);
         for receipt in &mut self.kept {
             receipt.time_ms = receipt.time_ms.min(latest_ms);
         }
@@ -106,7 +106,7 @@ impl Receipts {
     fn forget(&mut self, until_ms: u64, is_repeated: bool) {
         self.forgotten_ms = self.forgotten_ms.max(until_ms);
         if is_repeated {
-            self.forgotten_repeat_ms = self.forgotten_repeat_ms.max(until_ms);
+            self.forgotten_retry_ms = self.forgotten_retry_ms.max(until_ms);
         }
     }
 
@@ -136,7 +136,7 @@ impl Receipts {
             // succeeds. So the refusal binds only what may be an attempt of the refused request.
             Verdict::VersionDiffers | Verdict::NoValue => {
                 let is_attempt = command.number > 0
-                    || command.is_repeat
+                    || command.is_retry
                     || receipt.is_repeated
                     || command.first_ms <= receipt.time_ms;
                 (is_same && is_attempt).then(|| receipt.outcome.clone())
@@ -147,9 +147,9 @@ impl Receipts {
 
     /// Returns whether another attempt of a command without a receipt may have had one.
     fn may_have_forgotten(&self, command: &Command, was_proposed: bool, now: &Now) -> bool {
-        if !command.is_repeat && !was_proposed {
+        if !command.is_retry && !was_proposed {
             // A first attempt can only have been overtaken by its own repeat.
-            return (1..=self.forgotten_repeat_ms).contains(&command.first_ms);
+            return (1..=self.forgotten_retry_ms).contains(&command.first_ms);
         }
 
         let is_beyond_window = command.first_ms.saturating_add(now.window_ms) < now.ms;
@@ -161,7 +161,7 @@ impl Receipts {
     }
 
     /// Marks the receipt of a command as repeated. Returns whether that has changed it.
-    pub(crate) fn note_repeat(&mut self, command: &Command) -> bool {
+    pub(crate) fn note_retry(&mut self, command: &Command) -> bool {
         let is_own =
             |at: &&mut Receipt| (Some(at.slot), at.number) == (command.slot, command.number);
         let receipt = self.kept.iter_mut().find(is_own);
@@ -189,7 +189,7 @@ impl Receipts {
         // recognized only by its higher number.
         let last = self.kept.iter().position(|receipt| receipt.slot == slot);
         let last = last.map(|at| self.kept.remove(at));
-        let follows_repeat = last.is_some_and(|last| last.is_repeated && last.number > 0);
+        let follows_retry = last.is_some_and(|last| last.is_repeated && last.number > 0);
 
         while self.kept.len() >= SLOTS_MAX && self.kept.len() >= SLOTS_MAX + self.count_staying(now)
         {
@@ -202,7 +202,7 @@ impl Receipts {
             number: command.number,
             id: command.id,
             time_ms: now.bounds_ms.map_or(UNDATED, |(_, latest_ms)| latest_ms),
-            is_repeated: command.is_repeat || follows_repeat,
+            is_repeated: command.is_retry || follows_retry,
             outcome,
         });
         if is_long {

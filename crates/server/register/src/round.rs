@@ -80,7 +80,7 @@ impl Round {
         // Forget the old receipts. `recent` recognizes the writes from before the first receipt, so
         // it stays for as long as their receipts would.
         content.receipts.age(&now);
-        if content.receipts.has_outlasted_repeats(&now) {
+        if content.receipts.has_outlasted_retries(&now) {
             register.recent.retain(Origin::is_entry);
         }
 
@@ -140,7 +140,7 @@ impl Round {
             && !planted::is("own-write-overlooked")
         {
             // Mark the receipt, so that eviction spares it: the first attempt may still arrive.
-            self.is_changed |= command.is_repeat && receipts.note_repeat(command);
+            self.is_changed |= command.is_retry && receipts.note_retry(command);
             return known;
         }
 

@@ -65,8 +65,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
 
     /// Notes that the request with this [id](crate::Attempt::id) was repeated, so that it is
     /// remembered for longer.
-    pub fn note_repeat(&mut self, id: u64) {
-        self.context.change_marks(|marks| marks.note_repeat(id));
+    pub fn note_retry(&mut self, id: u64) {
+        self.context.change_marks(|marks| marks.note_retry(id));
     }
 
     fn obey_marks(&mut self, time_of: impl Fn(&V) -> HybridTime) {

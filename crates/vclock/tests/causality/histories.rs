@@ -77,8 +77,8 @@ proptest! {
             // A part of the joined state, which can be joined anywhere.
             let mut again = joined.clone();
             prop_assert!(!again.join_ref(&missing));
-            let repeats = missing.values().any(|(dot, _)| replica.context().covers(dot));
-            prop_assert!(!repeats || missing == joined, "{:?}", missing);
+            let retries = missing.values().any(|(dot, _)| replica.context().covers(dot));
+            prop_assert!(!retries || missing == joined, "{:?}", missing);
         }
     }
 

@@ -151,7 +151,7 @@ impl Line {
         let not_sent = || AttemptError::new(Cause::NotSent, "no connection");
         let place = self.world.machine_at(&address).ok_or_else(not_sent)?;
         let request = courier::Request {
-            repeatable: false,
+            retryable: false,
             outlives_caller: true,
             has_proxy: self.has_proxy,
             names_cluster,

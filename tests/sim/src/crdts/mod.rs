@@ -113,7 +113,7 @@ impl Crdts {
         dice: &mut Dice,
     ) -> Call {
         let record = &self.record;
-        let is_repeatable = call.action.is_repeatable();
+        let is_retryable = call.action.is_retryable();
         let has_deadline = call.action.has_deadline();
         let index = self.begin(object, call);
         let mut unknown: Vec<Deadline> = Vec::new();
@@ -127,7 +127,7 @@ impl Crdts {
                     self.acknowledge(object, index, response);
                     break;
                 }
-                Err(failure) if is_repeatable && may_be_applied(&failure) => {
+                Err(failure) if is_retryable && may_be_applied(&failure) => {
                     unknown.extend(deadline)
                 }
                 Err(_) => break,

@@ -107,7 +107,7 @@ mod tests {
             client: 1,
             key: KEY,
             body: Some("v".into()),
-            repeatable: false,
+            retryable: false,
             context,
             quorum: Quorum {
                 size: 2,

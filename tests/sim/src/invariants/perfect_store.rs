@@ -124,7 +124,7 @@ impl Run {
             client: 1,
             key: operation.key,
             body: body.clone(),
-            repeatable: false,
+            retryable: false,
             context: context.clone(),
             quorum: MAJORITY,
             invoked,

@@ -54,7 +54,7 @@ fn replacement<'a>(
     let sendings = view.writers_of(body);
     let last = *sendings.last()?;
     let is_resent = sendings.len() > 1;
-    if is_resent && !last.write.repeatable {
+    if is_resent && !last.write.retryable {
         return None;
     }
 
@@ -74,24 +74,24 @@ pub(super) fn may_be_forgotten(view: &View<'_>, write: &Write) -> bool {
         .body
         .as_ref()
         .is_some_and(|body| view.writers_of(body).len() > 1);
-    is_resent && !write.repeatable || !is_remembered(view, write, is_resent)
+    is_resent && !write.retryable || !is_remembered(view, write, is_resent)
 }
 
 /// Whether the id of a write stays among those that its record keeps. Any later write may have an
 /// id, from the node that has forwarded it.
-fn is_remembered(view: &View<'_>, write: &Write, is_known_repeat: bool) -> bool {
+fn is_remembered(view: &View<'_>, write: &Write, is_known_retry: bool) -> bool {
     let mut later = BTreeMap::new();
     for Attempt { id, write: other } in &view.attempts {
         let is_prompt = other.acknowledged_before(other.invoked + SILENCE_MIN);
         let is_later = other.returned.is_none_or(|at| at >= write.invoked);
         if other.body != write.body && is_later {
-            let request = (&other.body, (!other.repeatable).then_some(id));
+            let request = (&other.body, (!other.retryable).then_some(id));
             *later.entry(request).or_insert(false) |= !is_prompt;
         }
     }
 
-    let repeats = later.values().filter(|is_repeat| **is_repeat).count();
-    later.len() < Limits::LATEST_MAX || is_known_repeat && repeats < Limits::REPEATS_MAX
+    let retries = later.values().filter(|is_retry| **is_retry).count();
+    later.len() < Limits::LATEST_MAX || is_known_retry && retries < Limits::RETRIES_MAX
 }
 
 #[cfg(test)]
@@ -101,9 +101,9 @@ mod tests {
     use crate::history::WriteOutcome;
 
     /// A write is sent to two nodes, acknowledged by the second, and then read and deleted.
-    fn repeated(repeatable: bool) -> Scene {
+    fn repeated(retryable: bool) -> Scene {
         let mut scene = Scene::new();
-        scene.repeatable = repeatable;
+        scene.retryable = retryable;
         scene.write(Some("tea"), &[], WriteOutcome::Unknown);
         scene.put("tea", &[], dot(2, 1));
         scene.delete(&[dot(2, 1)], dot(3, 1));
@@ -112,14 +112,14 @@ mod tests {
 
     #[test]
     fn a_sending_that_was_carried_out_late_is_wrong_where_all_are_one_write() {
-        for repeatable in [false, true] {
-            let mut scene = repeated(repeatable);
+        for retryable in [false, true] {
+            let mut scene = repeated(retryable);
             scene.keep(&[(dot(3, 1), None)], &[dot(2, 1)]);
             assert_eq!(check(&scene.history, &scene.end), Ok(()));
             scene.keep(&[(dot(1, 1), Some("tea")), (dot(3, 1), None)], &[]);
             let result = check(&scene.history, &scene.end);
-            assert_eq!(result.is_err(), repeatable);
-            if repeatable {
+            assert_eq!(result.is_err(), retryable);
+            if retryable {
                 assert!(story(result).contains("is back as 0000000000000001.1@1"));
             }
         }
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn what_nobody_replaced_is_there() {
         let mut scene = Scene::new();
-        scene.repeatable = true;
+        scene.retryable = true;
         scene.put("tea", &[], dot(1, 1));
         scene.unknown_delete(&[dot(1, 1)]);
         scene.keep(&[(dot(1, 1), Some("tea"))], &[]);

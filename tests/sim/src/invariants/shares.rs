@@ -4,7 +4,7 @@ use super::view::View;
 use super::{
     acknowledged_copies_stay_durable as durable, deleted_stays_deleted, dots_are_issued_once,
     no_acknowledged_write_lost, no_value_from_nowhere, owners_have_acknowledged_writes as owners,
-    repeated_writes_are_one as repeats, siblings_are_concurrent,
+    repeated_writes_are_one as retries, siblings_are_concurrent,
     strict_reads_see_acknowledged_writes as strict_reads,
 };
 use crate::end::End;
@@ -60,7 +60,7 @@ fn tally_write(history: &History, end: &End, record: &Record, view: &View<'_>, w
     } else {
         let excuse = Limit::WrongClocks
             .when(history.splits_requests)
-            .or_else(|| Limit::ForgottenRetry.when(repeats::may_be_forgotten(view, write)));
-        record.judges(repeats::NAME, excuse);
+            .or_else(|| Limit::ForgottenRetry.when(retries::may_be_forgotten(view, write)));
+        record.judges(retries::NAME, excuse);
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct Scene {
     /// For the operations to come; strict and 2 at first.
     pub(super) quorum: Quorum,
     /// Whether the operations to come carry an idempotency key.
-    pub(super) repeatable: bool,
+    pub(super) retryable: bool,
     now: Duration,
 }
 
@@ -67,7 +67,7 @@ impl Scene {
                 size: 2,
                 strict: true,
             },
-            repeatable: false,
+            retryable: false,
             now: Duration::ZERO,
         }
     }
@@ -110,7 +110,7 @@ impl Scene {
             client: 1,
             key: KEY,
             body: body.map(|body| Bytes::from(body.to_owned())),
-            repeatable: self.repeatable,
+            retryable: self.retryable,
             context: context(seen),
             quorum: self.quorum,
             invoked,

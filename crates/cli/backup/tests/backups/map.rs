@@ -223,8 +223,8 @@ impl Cluster for Map {
         }
 
         let found = self.get(&key);
-        let is_repeat = !self.restored.get_mut().insert(key.clone());
-        if found.value == saved.value || is_repeat && self.bug == Some(Bug::RecordsSkipped) {
+        let is_retry = !self.restored.get_mut().insert(key.clone());
+        if found.value == saved.value || is_retry && self.bug == Some(Bug::RecordsSkipped) {
             self.account.present += 1;
         } else if mode == Mode::Overwrite {
             self.put(key, saved.value);

@@ -17,7 +17,7 @@ use crate::command::transfers::POLL;
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
 
-pub(super) const REPEAT: &str = "run the same command again to resume the restore; `dynamokv status --all` shows what is \
+pub(super) const RETRY: &str = "run the same command again to resume the restore; `dynamokv status --all` shows what is \
      wrong";
 const WITHOUT_TOKENS: &str =
     "start the nodes that are down, or make a backup with --quorum 1 and without --tokens";
@@ -193,7 +193,7 @@ impl Cluster for Remote<'_> {
                 &self.nodes.admin().await?,
                 name.clone(),
                 Some(command),
-                REPEAT,
+                RETRY,
             )
             .await?;
             if answer
@@ -211,7 +211,7 @@ impl Cluster for Remote<'_> {
 
     async fn set(&self, name: &str, value: &str) -> Result<()> {
         let admin = self.nodes.admin().await?;
-        order::change_setting(&admin, name.to_owned(), Some(value.to_owned()), REPEAT)
+        order::change_setting(&admin, name.to_owned(), Some(value.to_owned()), RETRY)
             .await
             .map(drop)
     }

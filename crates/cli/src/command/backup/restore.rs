@@ -2,7 +2,7 @@
 
 use dynamokv_backup::{Cluster, Mode, Outcome, Restore, RestoreOptions, Target};
 
-use super::remote::{REPEAT, Remote};
+use super::remote::{RETRY, Remote};
 use super::{open_chosen, random};
 use crate::args::RestoreBackupArgs;
 use crate::bulk::{Nodes, Pace, Pages};
@@ -39,7 +39,7 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
         .run(&mut remote)
         .await
         .map_err(|error| match error {
-            Error::NotDone(_) => error.with_hint(REPEAT),
+            Error::NotDone(_) => error.with_hint(RETRY),
             Error::Refused(_) => error.with_hint(super::DISTURBED),
             error => error,
         })?;
@@ -147,7 +147,7 @@ fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
     }
 
     if let Some((_, error)) = outcome.skipped.pop_first() {
-        return Err(error.with_hint(REPEAT));
+        return Err(error.with_hint(RETRY));
     }
     Err(match outcome.account.rejected {
         0 if outcome.lost == 0 => Error::Failed(

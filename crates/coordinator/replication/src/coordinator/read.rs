@@ -80,7 +80,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
         let progress = batch.run(None).map(|verdict| match verdict {
             Ok((index, reply)) => Progress::Done((index, Ok(reply))),
-            Err(missed) => Progress::alone(missed.get.index, self.repeat_read(missed)),
+            Err(missed) => Progress::alone(missed.get.index, self.retry_read(missed)),
         });
         batch::complete(refused, progress).boxed()
     }
@@ -136,7 +136,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     }
 
     /// Repeats a read that has found no quorum, as long as that may help.
-    async fn repeat_read(&self, mut missed: Box<MissedGet<S::Key>>) -> Outcome<S::Value> {
+    async fn retry_read(&self, mut missed: Box<MissedGet<S::Key>>) -> Outcome<S::Value> {
         let mut attempts = Attempts::new(missed.get.key.token(), missed.get.deadline);
 
         loop {

@@ -96,7 +96,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
     /// Repeats a write that has found no quorum, as long as that may help. Merging is idempotent,
     /// so the same value continues under a newer view.
-    async fn repeat_write(
+    async fn retry_write(
         &self,
         mut missed: Box<MissedPut<S::Key, S::Value>>,
     ) -> Result<Reply<()>, QuorumError> {
@@ -206,7 +206,7 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
 
         let progress = self.batch.run(own).map(|verdict| match verdict {
             Ok((index, reply)) => Progress::Done((index, Ok(reply))),
-            Err(missed) => Progress::alone(missed.put.index, coordinator.repeat_write(missed)),
+            Err(missed) => Progress::alone(missed.put.index, coordinator.retry_write(missed)),
         });
         batch::complete(Vec::new(), progress)
     }

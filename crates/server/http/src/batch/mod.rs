@@ -23,7 +23,7 @@ use self::outcome::Outcomes;
 use crate::backend::Backend;
 use crate::problem::{Failed, Problem};
 use crate::query::{Mode, query};
-use crate::{body, path, repeat};
+use crate::{body, path, retry};
 
 /// The options of all operations.
 #[derive(Debug, Deserialize)]
@@ -50,7 +50,7 @@ pub(crate) async fn batch(
     let keyspace = path::keyspace(&uri)?;
     check_origin(&headers)?;
     check_unused(&headers)?;
-    let deadline_ms = repeat::deadline_ms(&headers)?;
+    let deadline_ms = retry::deadline_ms(&headers)?;
 
     let mut charge = backend.charge(Purpose::Request);
     let body = read_json(&backend, &uri, body, "a batch", &mut charge).await?;

@@ -15,7 +15,7 @@ use super::{BatchOptions, OPERATIONS_MAX};
 use crate::condition::Conditions;
 use crate::listed::Listed;
 use crate::path::KeyPath;
-use crate::{context, cursor, repeat};
+use crate::{context, cursor, retry};
 
 /// A well-formed operation.
 pub(super) struct Operation {
@@ -248,7 +248,7 @@ impl Fields {
             Op::DeleteAll => {
                 let mut delete = DeleteKey::default();
                 delete.from = cursor::next_name(&self.cursor.unwrap_or_default())?;
-                delete.attempt = repeat::attempt(idempotency_key, repeated, self.age_ms)?;
+                delete.attempt = retry::attempt(idempotency_key, repeated, self.age_ms)?;
                 return Ok(delete.into());
             }
             Op::Put => {
@@ -284,7 +284,7 @@ impl Fields {
         mutation.attempt.idempotency_key = idempotency_key;
         mutation.attempt.repeated = repeated;
         mutation.attempt.age = self.age_ms.map(Duration::from_millis);
-        repeat::check_key("idempotency_key", &mutation)?;
+        retry::check_key("idempotency_key", &mutation)?;
 
         Ok(mutation.into())
     }

@@ -22,7 +22,7 @@ use crate::notes::Notes;
 use crate::path::KeyPath;
 use crate::problem::Problem;
 use crate::query::Mode;
-use crate::{CONTEXT_HEADER, body, cursor, repeat};
+use crate::{CONTEXT_HEADER, body, cursor, retry};
 
 /// What a request for a counter, set or map does.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -86,8 +86,8 @@ impl Call {
     ) -> Result<Response, Problem> {
         self.check_unused(headers)?;
         let mut crdt = Crdt::new(self.kind, self.take_action()?);
-        let idempotency_key = repeat::idempotency_key(headers)?;
-        crdt.attempt = repeat::attempt(idempotency_key, options.repeated, options.age_ms)?;
+        let idempotency_key = retry::idempotency_key(headers)?;
+        crdt.attempt = retry::attempt(idempotency_key, options.repeated, options.age_ms)?;
         crdt.check()?;
 
         let quorum = match crdt.action.method().is_write() {
@@ -96,7 +96,7 @@ impl Call {
         };
         let mut request = self.path.request(crdt, quorum, options.timeout_ms);
         request.mode = options.mode.into();
-        repeat::limit_removal(&mut request, headers)?;
+        retry::limit_removal(&mut request, headers)?;
         request.charge(received.elapsed())?;
         let found: Elements = backend.send(request).await?;
 

@@ -127,7 +127,7 @@ fn mutate(
     mutation.check()?;
     options.ttl = mutation.action.ttl().map(ttl).transpose()?;
     check_idempotency_key(&mutation.attempt)?;
-    let repeated = mutation.is_repeat();
+    let repeated = mutation.is_retry();
     let mut attempt = mutation.attempt;
 
     let change = match mutation.action {

@@ -70,7 +70,7 @@ pub(super) async fn submit(
             Ok(_) => return result,
             Err(error) if error.kind() == ErrorKind::Unknown && command.slot.is_some() => {
                 is_in_doubt = true;
-                command.is_repeat = true;
+                command.is_retry = true;
             }
             Err(error) if is_busy(error) || error.kind() == ErrorKind::Damaged => {
                 ended = Some(result);

@@ -172,7 +172,7 @@ pub(crate) async fn put(registers: &Arc<Registers>, write: WriteCall) -> Result<
 /// Returns an attempt at a write. `age` is that of the first one.
 pub(super) fn command(call: Call, repeated: bool, age: Option<Duration>, now: &Now) -> Command {
     let mut command = Command::new(call);
-    command.is_repeat = repeated;
+    command.is_retry = repeated;
     let age_ms = match age {
         Some(age) => age.as_millis().try_into().unwrap_or(u64::MAX),
         None => now.window_ms / 2 * u64::from(repeated),
@@ -204,7 +204,7 @@ pub(super) async fn decide(
     command.slot = Some(xxh3_64_with_seed(name, (name.len() == slot.len()).into()));
     command.number = number;
     command.id = id(&slot);
-    command.is_repeatable = ticket.is_none();
+    command.is_retryable = ticket.is_none();
     let decided = forward::submit(registers, key, command, deadline).await;
 
     // A write with an unknown outcome may still arrive, so it keeps its slot.

@@ -93,12 +93,12 @@ async fn narrower_deletes_name_or_spare_the_rest() {
     let shop = Shop::open().await;
     shop.fill(40).await;
 
-    for (at, is_repeat) in [(OWNER, false), (STAND_IN, true)] {
+    for (at, is_retry) in [(OWNER, false), (STAND_IN, true)] {
         let mut delete = Delete::default();
         delete.replace = true;
         let mut mutation = api::Mutation::new(api::Action::Delete(delete));
         mutation.attempt.idempotency_key = "@slot/a/1".into();
-        mutation.attempt.repeated = is_repeat;
+        mutation.attempt.repeated = is_retry;
         let request = Request::new("shop", "cart", mutation);
         let deleted: Values = shop.ask(at, request).await.unwrap();
         assert_eq!(

@@ -251,7 +251,7 @@ impl CrdtCommand<'_> {
         let is_write = action.method().is_write();
         let mut crdt = Crdt::new(self.kind, action);
         crdt.accepts_string = self.kind == Kind::Counter;
-        if is_write && crdt.action.is_repeatable() {
+        if is_write && crdt.action.is_retryable() {
             crdt.attempt.idempotency_key = self.idempotency_key();
         }
 

@@ -201,7 +201,7 @@ async fn an_unknown_write_is_repeated_under_its_idempotency_key() {
     };
     let attempts: Vec<_> = store.requests.lock().iter().map(attempt).collect();
     let expected = [(1, false), (1, false), (1, true), (1, true), (2, false)];
-    let key = |(number, is_repeat)| (Bytes::from(format!("@slot/1/{number}")), is_repeat);
+    let key = |(number, is_retry)| (Bytes::from(format!("@slot/1/{number}")), is_retry);
     assert_eq!(attempts, expected.map(key));
 }
 
@@ -235,7 +235,7 @@ async fn members_are_repeated_under_one_idempotency_key_and_a_part_is_reported()
         _ => None,
     };
     let attempts: Vec<_> = store.requests.lock().iter().filter_map(attempt).collect();
-    let key = |(number, is_repeat)| (Bytes::from(format!("@slot/1/{number}")), is_repeat);
+    let key = |(number, is_retry)| (Bytes::from(format!("@slot/1/{number}")), is_retry);
     assert_eq!(attempts[..3], [(1, false), (1, true), (2, false)].map(key));
 }
 

@@ -61,12 +61,12 @@ fn write(call: Call, slot: u64, number: u64, first_ms: u64) -> Command {
     command.number = number;
     command.id = slot << 32 | number;
     command.first_ms = START_MS + first_ms;
-    command.is_repeatable = true;
+    command.is_retryable = true;
     command
 }
 
 fn repeat(mut command: Command) -> Command {
-    command.is_repeat = true;
+    command.is_retry = true;
     command
 }
 

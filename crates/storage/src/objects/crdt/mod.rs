@@ -140,7 +140,7 @@ pub(crate) fn widen(
     read: &CausalContext,
     order: &WriteOrder,
 ) -> CausalContext {
-    let is_repeat = order.attempt.is_some_and(|attempt| attempt.is_repeat);
+    let is_retry = order.attempt.is_some_and(|attempt| attempt.is_retry);
     let is_addition = write.content_type.as_deref().map(without_parameters) == Some(ADDITION);
     let earlier_lives = is_addition.then(|| Stamp::earlier_lives(write, record));
     let is_replaced = |sibling: &Value| {
@@ -162,7 +162,7 @@ pub(crate) fn widen(
             return false;
         }
 
-        record.len() >= CROWDED && !is_repeat && are_alike(sibling, write)
+        record.len() >= CROWDED && !is_retry && are_alike(sibling, write)
     };
 
     let mut context = read.clone();

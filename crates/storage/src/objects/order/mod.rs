@@ -74,13 +74,13 @@ impl WriteOrder {
             // A later write has replaced this request, so its value will be removed. It gets an
             // empty context, or it could remove that later write too.
             seen = Cow::Owned(CausalContext::new());
-            mark.attempt.iter_mut().for_each(|own| own.is_repeat = true);
+            mark.attempt.iter_mut().for_each(|own| own.is_retry = true);
         } else if self.last_writer && self.place_of.is_none() {
             seen.to_mut().merge(record.context());
             // The request of a repeat may have taken effect earlier, and been replaced since. So it
             // only hides the values that its coordinator does not have.
-            let is_repeat = self.attempt.is_some_and(|attempt| attempt.is_repeat);
-            let cuts = !is_repeat && !planted::is("cut-left-out");
+            let is_retry = self.attempt.is_some_and(|attempt| attempt.is_retry);
+            let cuts = !is_retry && !planted::is("cut-left-out");
             mark.cut = Some(if cuts { value.time } else { HybridTime(0) });
         }
         if let Some(time) = self.place_of {

@@ -92,20 +92,20 @@ struct Step {
     other: usize,
     clock_ms: u64,
     request: u64,
-    is_repeat: bool,
+    is_retry: bool,
 }
 
 /// Writes with any clock and context, and messages in any order.
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let places = (0..REPLICAS, 0..REPLICAS);
     let step = (0..5_u8, places, 1..30_u64, 0..8_u64, any::<bool>());
-    let step = step.prop_map(|(kind, (at, other), clock_ms, request, is_repeat)| Step {
+    let step = step.prop_map(|(kind, (at, other), clock_ms, request, is_retry)| Step {
         kind,
         at,
         other,
         clock_ms,
         request,
-        is_repeat,
+        is_retry,
     });
     prop::collection::vec(step, 1..40)
 }
@@ -129,9 +129,9 @@ fn last_writer() -> WriteOrder {
     }
 }
 
-fn attempt(id: u64, is_repeat: bool, order: WriteOrder) -> WriteOrder {
+fn attempt(id: u64, is_retry: bool, order: WriteOrder) -> WriteOrder {
     let mut attempt = Attempt::new(id, HybridTime(0), WINDOW_S);
-    attempt.is_repeat = is_repeat;
+    attempt.is_retry = is_retry;
     let attempt = Some(attempt);
     WriteOrder { attempt, ..order }
 }
@@ -184,7 +184,7 @@ proptest! {
         replicas.run(&steps, |step| {
             let last_writer = [false, true, step.clock_ms % 2 == 0][setting as usize];
             let order = WriteOrder { last_writer, ..WriteOrder::default() };
-            attempt(step.request, step.is_repeat, order)
+            attempt(step.request, step.is_retry, order)
         });
         prop_assume!(!replicas.deltas.is_empty());
         let state = replicas.converge();
@@ -312,8 +312,8 @@ fn a_record_remembers_the_stated_number_of_requests() {
     assert!(!comes_back(first, first, Attempt::LATEST_MAX - 1));
     assert!(comes_back(first, first, Attempt::LATEST_MAX));
     assert!(!comes_back(repeat, first, 1_000));
-    assert!(!comes_back(repeat, repeat, Attempt::REPEATS_MAX - 1));
-    assert!(comes_back(repeat, repeat, Attempt::REPEATS_MAX));
+    assert!(!comes_back(repeat, repeat, Attempt::RETRIES_MAX - 1));
+    assert!(comes_back(repeat, repeat, Attempt::RETRIES_MAX));
 }
 
 #[test]

@@ -35,7 +35,7 @@ impl<T: Transport> Client<T> {
     #[must_use]
     pub fn repeating(&self, age: Duration) -> Self {
         let mut client = self.clone();
-        client.repeats = Some(Age::new(Some(age), Instant::now()));
+        client.retries = Some(Age::new(Some(age), Instant::now()));
         client
     }
 
@@ -45,7 +45,7 @@ impl<T: Transport> Client<T> {
     pub fn repeat_of(&self, error: &Error) -> Option<Self> {
         let write = error.details()?.unresolved.as_deref()?;
         let mut client = self.with_idempotency_key(write.idempotency_key.clone());
-        client.repeats = Some(write.age);
+        client.retries = Some(write.age);
         Some(client)
     }
 
@@ -65,7 +65,7 @@ impl<T: Transport> Client<T> {
         age: Option<Duration>,
     ) -> Result<Option<Written>> {
         let mut client = self.with_idempotency_key(idempotency_key);
-        client.repeats = Some(Age::new(age, Instant::now()));
+        client.retries = Some(Age::new(age, Instant::now()));
         client.ttl = None;
         let prepared = client.prepare_valueless(key.into(), |put| put.settling_if(true));
         match self.shared.call(prepared, &self.options).await {
@@ -113,7 +113,7 @@ impl<T: Transport> Client<T> {
     }
 
     fn repeated_write(&self) -> Option<Unresolved> {
-        let (Some(age), Idempotency::Key(key)) = (self.repeats, &self.options.idempotency) else {
+        let (Some(age), Idempotency::Key(key)) = (self.retries, &self.options.idempotency) else {
             return None;
         };
         Unresolved::new(key.clone(), age)
@@ -167,7 +167,7 @@ pub(crate) struct Identity<'a> {
 
 impl Identity<'_> {
     /// Returns whether an earlier attempt may have been applied.
-    pub(crate) fn is_repeat(&self) -> bool {
+    pub(crate) fn is_retry(&self) -> bool {
         *self.repeated || self.names_an_attempt()
     }
 
@@ -180,7 +180,7 @@ impl Identity<'_> {
     /// The age of the first attempt, which is this one unless it is a repeat.
     pub(crate) fn age(&self, now: Instant) -> Age {
         let told = self.told_age_ms().map(Duration::from_millis);
-        Age::new(told.or((!self.is_repeat()).then_some(Duration::ZERO)), now)
+        Age::new(told.or((!self.is_retry()).then_some(Duration::ZERO)), now)
     }
 
     fn names_an_attempt(&self) -> bool {
@@ -208,7 +208,7 @@ impl Request {
                 age_ms: Some(&mut delete.age_ms),
                 settles: false,
             }),
-            Self::Crdt(request) if crdt::is_repeatable_write(request) => Some(Identity {
+            Self::Crdt(request) if crdt::is_retryable_write(request) => Some(Identity {
                 idempotency_key: &mut request.idempotency_key,
                 repeated: &mut request.repeated,
                 age_ms: None,
