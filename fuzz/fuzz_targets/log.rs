@@ -21,7 +21,7 @@ fn open(content: &[u8]) {
     file.write_at(content, 0).expect("there is room");
     let open = || {
         let options = LogOptions {
-            room_bytes_min: 0,
+            free_space_bytes_min: 0,
             upkeep: Upkeep::Manual,
             ..LogOptions::default()
         };

@@ -13,7 +13,7 @@ pub struct Shortage {
     name: String,
     need_bytes: u64,
     /// The free space, less the reserve.
-    room_bytes: u64,
+    free_space_bytes: u64,
     /// The part of that which the engine does not keep for compaction.
     capacity_bytes: u64,
 }
@@ -27,12 +27,14 @@ impl Shortage {
         free_bytes: u64,
         capacity_bytes: Option<u64>,
     ) -> Option<Self> {
-        let room_bytes = free_bytes.saturating_sub(reserve_bytes());
-        let capacity_bytes = capacity_bytes.unwrap_or(room_bytes).min(room_bytes);
+        let free_space_bytes = free_bytes.saturating_sub(reserve_bytes());
+        let capacity_bytes = capacity_bytes
+            .unwrap_or(free_space_bytes)
+            .min(free_space_bytes);
         (need_bytes > capacity_bytes).then(|| Self {
             name: name.to_owned(),
             need_bytes,
-            room_bytes,
+            free_space_bytes,
             capacity_bytes,
         })
     }
@@ -40,7 +42,7 @@ impl Shortage {
     /// Returns whether the error of the sample cannot explain the shortage. The room for compaction
     /// is left out, since compression may make up for it.
     pub fn is_clear(&self) -> bool {
-        self.need_bytes as f64 * (1.0 - SAMPLING_ERROR) > self.room_bytes as f64
+        self.need_bytes as f64 * (1.0 - SAMPLING_ERROR) > self.free_space_bytes as f64
     }
 }
 
@@ -59,7 +61,7 @@ impl fmt::Display for Shortage {
 
 /// Both engines keep this reserve, and a node has no setting for it.
 fn reserve_bytes() -> u64 {
-    LogOptions::default().room_bytes_min
+    LogOptions::default().free_space_bytes_min
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 fn open_with(disk: &SimDisk, segment_bytes_max: u32) -> LogEngine {
     let options = LogOptions {
         segment_bytes_max,
-        room_bytes_min: RESERVE_BYTES,
+        free_space_bytes_min: RESERVE_BYTES,
         upkeep: Upkeep::Manual,
         buffers_writes: true,
     };
@@ -250,7 +250,7 @@ fn a_lack_of_descriptors_passes() {
 fn a_full_disk_takes_deletes_and_then_writes_again() {
     holds_unless("reserve-refused", |_| {
         let disk = SimDisk::new(1);
-        disk.set_room(2 * RESERVE_BYTES);
+        disk.set_free_space(2 * RESERVE_BYTES);
         let engine = open(&disk);
         let fill = |first: u32| {
             let is_taken = |key: &u32| {

@@ -104,7 +104,7 @@ impl Disk {
             before: None,
             harm: None,
             has_lost_a_file: false,
-            reserve_bytes: ROOM_BYTES_MIN,
+            reserve_bytes: FREE_SPACE_BYTES_MIN,
             size_bytes: None,
             read: HashMap::new(),
             dice,
@@ -138,7 +138,7 @@ impl Disk {
         let options = LogOptions {
             // Small, so that files are completed and compacted within a short run.
             segment_bytes_max: [2 << 10, 8 << 10, 32 << 10][self.dice.index(3)],
-            room_bytes_min: self.reserve_bytes,
+            free_space_bytes_min: self.reserve_bytes,
             upkeep: Upkeep::Manual,
             buffers_writes: true,
         };
@@ -155,7 +155,7 @@ impl Disk {
             *files = survivors(files, *crash);
         }
         if let Some(bytes) = self.size_bytes {
-            files.set_room(bytes);
+            files.set_free_space(bytes);
         }
         if self.is_damaged {
             LogEngine::rebuild_on(Arc::new(files.clone()), Family::CLUSTER, &options)?;
@@ -259,19 +259,19 @@ impl Disk {
         match &self.files {
             // With some room left, so that the engine notices either in time or too late.
             Some(files) if full => {
-                files.set_room(files.used() + self.dice.below(2 * self.reserve_bytes));
+                files.set_free_space(files.used() + self.dice.below(2 * self.reserve_bytes));
             }
-            Some(files) => files.set_room(u64::MAX),
+            Some(files) => files.set_free_space(u64::MAX),
             None => self.content.set_full(full),
         }
     }
 
     /// Limits the files to so many further bytes above the reserve, also over restarts. `None` ends
     /// the limit.
-    pub fn leave_room(&mut self, bytes: Option<u64>) {
+    pub fn leave_space(&mut self, bytes: Option<u64>) {
         if let Some(files) = &self.files {
             self.size_bytes = bytes.map(|bytes| files.used() + self.reserve_bytes + bytes);
-            files.set_room(self.size_bytes.unwrap_or(u64::MAX));
+            files.set_free_space(self.size_bytes.unwrap_or(u64::MAX));
         }
     }
 
@@ -280,15 +280,15 @@ impl Disk {
         self.files.as_ref().map_or(0, SimDisk::used)
     }
 
-    /// Adds to a size that [`leave_room`](Self::leave_room) has limited.
+    /// Adds to a size that [`leave_space`](Self::leave_space) has limited.
     pub fn enlarge(&mut self, bytes: u64) {
         if let Some((files, size_bytes)) = self.files.as_ref().zip(self.size_bytes.as_mut()) {
             *size_bytes += bytes;
-            files.set_room(*size_bytes);
+            files.set_free_space(*size_bytes);
         }
     }
 
-    /// Leaves the files half their reserve, until [`leave_room`](Self::leave_room) ends that. The
+    /// Leaves the files half their reserve, until [`leave_space`](Self::leave_space) ends that. The
     /// memory engine has no reserve, and is [full](Self::set_full).
     pub fn fill_into_reserve(&mut self) {
         let Some(files) = &self.files else {
@@ -296,7 +296,7 @@ impl Disk {
         };
         let size_bytes = files.used() + self.reserve_bytes / 2;
         self.size_bytes = Some(size_bytes);
-        files.set_room(size_bytes);
+        files.set_free_space(size_bytes);
 
         // The engine would look only after more writes than a small transfer has.
         if let Some(plug) = self.plug.upgrade() {
@@ -486,7 +486,7 @@ const SHORTEST_SYNC: Duration = Duration::from_micros(100);
 const SYNC: Duration = Duration::from_millis(8);
 const SLOW_SYNC: Duration = Duration::from_millis(500);
 /// The room that the log engine reserves.
-const ROOM_BYTES_MIN: u64 = 8 << 10;
+const FREE_SPACE_BYTES_MIN: u64 = 8 << 10;
 /// In so many of 1,000 starts after a crash another crash interrupts the recovery of the log,
 const CRASHES_DURING_RECOVERY: u32 = 200;
 /// after at most so many calls.

@@ -46,7 +46,7 @@ impl Filling {
         // Between far sites, the values of one client would expire before they fill a disk.
         self.world.network(|network| network.set_sites(None));
 
-        self.leave_room(Some(ROOM_BYTES));
+        self.leave_space(Some(FREE_SPACE_BYTES));
         let taken = self.fill().await;
         self.world.count("values that filled the disks", taken);
         if self.dice.chance(500) {
@@ -68,15 +68,16 @@ impl Filling {
             );
             self.world.violate("full_disks_empty", story);
         }
-        self.leave_room(None);
+        self.leave_space(None);
         sleep(TTL).await;
     }
 
-    fn leave_room(&self, bytes: Option<u64>) {
+    fn leave_space(&self, bytes: Option<u64>) {
         let story = format_args!("room on each disk: {bytes:?} bytes");
         self.world.note(Place::Everybody, story);
         for place in self.world.occupied() {
-            self.world.host(place, |host| host.disk().leave_room(bytes));
+            self.world
+                .host(place, |host| host.disk().leave_space(bytes));
         }
     }
 
@@ -109,7 +110,7 @@ impl Filling {
 
 const CLIENT: u32 = 980;
 /// Free space of each disk above its reserve. Far more than the tombstones of the values need.
-const ROOM_BYTES: u64 = 256 << 10;
+const FREE_SPACE_BYTES: u64 = 256 << 10;
 const VALUE_BYTES: usize = 16 << 10;
 /// Ends a round in which values expire as fast as they are written.
 const VALUES_MAX: u64 = 1_000;

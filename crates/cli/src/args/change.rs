@@ -29,7 +29,7 @@ pub(crate) struct ConfirmArgs {
 
 /// The check of free space before a change.
 #[derive(Debug, Args)]
-pub(crate) struct RoomArgs {
+pub(crate) struct SpaceArgs {
     /// Make the change even if its data does not seem to fit on the disks
     ///
     /// Otherwise, the change is refused if a node's new data exceeds its room by more than a
@@ -48,7 +48,7 @@ pub(crate) struct LeaveArgs {
     #[command(flatten)]
     pub(crate) confirm: ConfirmArgs,
     #[command(flatten)]
-    pub(crate) room: RoomArgs,
+    pub(crate) free_space: SpaceArgs,
 }
 
 #[derive(Debug, Args)]
@@ -105,7 +105,7 @@ pub(crate) struct SetPlaceArgs {
     #[command(flatten)]
     pub(crate) confirm: ConfirmArgs,
     #[command(flatten)]
-    pub(crate) room: RoomArgs,
+    pub(crate) free_space: SpaceArgs,
 }
 
 #[derive(Debug, Args)]
@@ -119,7 +119,7 @@ pub(crate) struct SetReplicasArgs {
     #[command(flatten)]
     pub(crate) confirm: ConfirmArgs,
     #[command(flatten)]
-    pub(crate) room: RoomArgs,
+    pub(crate) free_space: SpaceArgs,
 }
 
 #[derive(Debug, Args)]

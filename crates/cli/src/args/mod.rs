@@ -33,8 +33,8 @@ pub(crate) use certs::{
     CertsCommand, ClientCertArgs, CreateArgs, NodeCertsArgs, RenewArgs, SerialArgs,
 };
 pub(crate) use change::{
-    CancelArgs, ConfirmArgs, Flags, JoinArgs, LeaveArgs, RemoveArgs, ReplaceArgs, RoomArgs,
-    SetPlaceArgs, SetReplicasArgs, SettingsArgs,
+    CancelArgs, ConfirmArgs, Flags, JoinArgs, LeaveArgs, RemoveArgs, ReplaceArgs, SetPlaceArgs,
+    SetReplicasArgs, SettingsArgs, SpaceArgs,
 };
 pub(crate) use console::{ConsoleArgs, EventsArgs, PageArgs, TopArgs};
 pub(crate) use data::{

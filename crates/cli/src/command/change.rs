@@ -7,8 +7,8 @@ use dynamokv_rpc::pb::{
     LeaveRequest, Member, NodeStatus, PlannedNode, PreviewChangeRequest, SetPlaceRequest,
 };
 
+use super::free_space::SpaceCheck;
 use super::outcome::{self, Leave, Outcome};
-use super::room::RoomCheck;
 use super::{order, printed, transfers};
 use crate::args::{ConfirmArgs, LeaveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs};
 use crate::error::{Error, Result};
@@ -26,7 +26,7 @@ pub(super) async fn leave(args: &LeaveArgs, screen: &Screen) -> Result<()> {
     };
     let plan = Plan {
         order: "leave",
-        room: RoomCheck::refusing(&args.connect, &args.room),
+        free_space: SpaceCheck::refusing(&args.connect, &args.free_space),
         admin: &admin,
         members: &members,
         subject: me,
@@ -73,7 +73,7 @@ pub(super) async fn set_place(args: &SetPlaceArgs, screen: &Screen) -> Result<()
     };
     let plan = Plan {
         order: Ordered::SET_PLACE,
-        room: RoomCheck::refusing(&args.connect, &args.room),
+        free_space: SpaceCheck::refusing(&args.connect, &args.free_space),
         admin: &admin,
         members: &members,
         subject,
@@ -104,7 +104,7 @@ pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Res
     };
     let plan = Plan {
         order: "set-replicas",
-        room: RoomCheck::refusing(&args.connect, &args.room),
+        free_space: SpaceCheck::refusing(&args.connect, &args.free_space),
         admin: &admin,
         members: &members,
         subject,
@@ -206,7 +206,7 @@ pub(super) struct Plan<'a> {
     pub(super) admin: &'a Admin,
     pub(super) members: &'a [Member],
     pub(super) subject: Member,
-    pub(super) room: RoomCheck<'a>,
+    pub(super) free_space: SpaceCheck<'a>,
 }
 
 impl Plan<'_> {
@@ -226,7 +226,10 @@ impl Plan<'_> {
         } else {
             self.admin.survival(Some(request)).await?
         };
-        let shortages = self.room.shortages(self.members, &preview.nodes).await?;
+        let shortages = self
+            .free_space
+            .shortages(self.members, &preview.nodes)
+            .await?;
         preview
             .warnings
             .extend(shortages.iter().map(ToString::to_string));
@@ -247,7 +250,7 @@ impl Plan<'_> {
             printed(screen.show(&ordered))?;
             return Ok(None);
         }
-        self.room.admit(&shortages)?;
+        self.free_space.admit(&shortages)?;
         if !confirm.yes {
             let shown = ordered.preview.human(screen.error_ink);
             let question = format!("{shown}{}: continue?", ordered.subject());

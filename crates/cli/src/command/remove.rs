@@ -7,9 +7,9 @@ use dynamokv_rpc::operator;
 use dynamokv_rpc::pb::{Member, PreviewChangeRequest, RemoveRequest, RemoveZoneRequest};
 
 use super::change::{CHECK_RING, Plan, finish};
+use super::free_space::SpaceCheck;
 use super::outcome::{self, Outcome};
 use super::printed;
-use super::room::RoomCheck;
 use crate::args::RemoveArgs;
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, find_dead};
@@ -64,7 +64,7 @@ async fn remove_node(
     };
     let plan = Plan {
         order: "removal",
-        room: RoomCheck::warning(&args.connect),
+        free_space: SpaceCheck::warning(&args.connect),
         admin,
         members,
         subject,
@@ -105,7 +105,7 @@ async fn remove_zone(
     };
     let plan = Plan {
         order: Ordered::REMOVE_ZONE,
-        room: RoomCheck::for_good(&args.connect, args.ignore_space),
+        free_space: SpaceCheck::for_good(&args.connect, args.ignore_space),
         admin,
         members,
         subject: Member {
@@ -186,7 +186,10 @@ async fn warn_of_others_down(plan: &Plan<'_>) {
 
     // This is only advice, so its failure must not prevent the removal.
     if let Ok(preview) = plan.admin.preview(request).await {
-        let shortages = plan.room.shortages(plan.members, &preview.nodes).await;
+        let shortages = plan
+            .free_space
+            .shortages(plan.members, &preview.nodes)
+            .await;
         let shortages = shortages.iter().flatten().map(ToString::to_string);
         for warning in preview.warnings.iter().cloned().chain(shortages) {
             note(&format!("warning: if they are removed too, {warning}"));

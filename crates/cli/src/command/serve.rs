@@ -11,7 +11,7 @@ use dynamokv_security::{Role, SecuritySettings};
 use dynamokv_settings::Loaded;
 
 use super::change::Plan;
-use super::room::RoomCheck;
+use super::free_space::SpaceCheck;
 use crate::args::{ConfirmArgs, Flags, JoinArgs, ReplaceArgs};
 use crate::error::{Error, Result};
 use crate::log::Log;
@@ -132,7 +132,7 @@ async fn confirm_and_run(
         admin: &admin,
         members: &members,
         subject: subject.unwrap_or(new_node),
-        room: RoomCheck::warning(&connect).with_new_node(config.disk_free_bytes()),
+        free_space: SpaceCheck::warning(&connect).with_new_node(config.disk_free_bytes()),
     };
     match plan.confirm(request, confirm, screen).await? {
         None => Ok(()),

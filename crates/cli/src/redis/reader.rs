@@ -202,7 +202,10 @@ impl<'a> Reader<'a> {
         };
         let commands = group.iter().flat_map(read).collect();
         let read_at = Instant::now();
-        let replies = self.connection.exchange(commands, self.room()).await?;
+        let replies = self
+            .connection
+            .exchange(commands, self.free_space())
+            .await?;
 
         for (measured, replies) in group.into_iter().zip(replies.as_chunks::<5>().0) {
             let [_, value, ..] = replies;
@@ -254,7 +257,7 @@ impl<'a> Reader<'a> {
         let mut cursor = 0;
         loop {
             let command = value::read_page(*kind, key, cursor, measured.elements_of_a_page());
-            let reply = self.connection.send(command, self.room()).await?;
+            let reply = self.connection.send(command, self.free_space()).await?;
             let page = value::page(*kind, cursor, reply);
             match page.and_then(|(next, strings)| builder.add(strings).map(|()| next)) {
                 Ok(0) => return Ok(Ok(builder)),
@@ -278,7 +281,10 @@ impl<'a> Reader<'a> {
                 indexes.push(index);
             }
         }
-        let replies = self.connection.exchange(commands, self.room()).await?;
+        let replies = self
+            .connection
+            .exchange(commands, self.free_space())
+            .await?;
 
         let expires = |ttl: &Reply| matches!(ttl, Reply::Integer(0..));
         for (index, reply) in indexes.into_iter().zip(replies) {
@@ -295,7 +301,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the limit of replies with values. An element counts up to four times its stored size.
-    fn room(&self) -> usize {
+    fn free_space(&self) -> usize {
         4 * self.value_bytes_max.max(PAGE_BYTES as usize) + PAGE_BYTES as usize
     }
 

@@ -85,7 +85,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             has_marks,
             crosses_zones: self.crosses_zones(&view, &request, admitted.terms),
             owners,
-            with_room: view.read_ring().owners(request.key.token()).into(),
+            with_space: view.read_ring().owners(request.key.token()).into(),
             permit: Some(admitted.permit),
             open: Vec::new(),
             answers: FuturesUnordered::new(),
@@ -189,7 +189,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 }
 
 /// Returns whether an owner has refused a write because its disk or memory is full.
-fn lacks_room(error: &Error) -> bool {
+fn lacks_space(error: &Error) -> bool {
     let is_full = match error {
         Error::Reported { reason, .. } => matches!(&**reason, "disk_full" | "memory_full"),
         Error::Storage(error) => matches!(
@@ -240,7 +240,7 @@ struct Forwarding<'a, M, T, H> {
     /// The owners that were not asked yet.
     owners: VecDeque<NodeId>,
     /// The owners that have not refused the write for lack of room.
-    with_room: SmallVec<NodeId, 4>,
+    with_space: SmallVec<NodeId, 4>,
     /// The admission of the write, which the attempt on this node uses up. `None` once no further
     /// attempt may be made.
     permit: Option<OwnedSemaphorePermit>,
@@ -283,9 +283,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
                     self.ask(attempt.owner, Some(clock_ms));
                     continue;
                 }
-                (error, Some(attempt)) if lacks_room(&error) => {
-                    self.with_room.retain(|owner| *owner != attempt.owner);
-                    if self.with_room.is_empty() && self.owners.is_empty() {
+                (error, Some(attempt)) if lacks_space(&error) => {
+                    self.with_space.retain(|owner| *owner != attempt.owner);
+                    if self.with_space.is_empty() && self.owners.is_empty() {
                         self.permit = None;
                         refusal = error;
                     }

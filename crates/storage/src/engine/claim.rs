@@ -1,7 +1,8 @@
 /// How much of a nearly full disk a [`Batch`](super::Batch) may take. The least claim comes first.
 ///
-/// Deleting is writing, so an engine keeps a reserve, its `room_bytes_min`. Each kind of batch
-/// leaves room for the next, which ends what it began: a tombstone is confirmed, and then deleted.
+/// Deleting is writing, so an engine keeps a reserve, its `free_space_bytes_min`. Each kind of
+/// batch leaves room for the next, which ends what it began: a tombstone is confirmed, and then
+/// deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Claim {

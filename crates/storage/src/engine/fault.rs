@@ -34,7 +34,7 @@ pub enum FaultPoint {
     /// Syncs fail and make nothing durable.
     Sync,
     /// Syncs fail because the disk is full, and make nothing durable.
-    SyncWithoutRoom,
+    SyncWithoutSpace,
 }
 
 /// How often a [`FaultPoint`] fails.
@@ -232,7 +232,7 @@ impl Disk {
             FaultPoint::WriteAfterLog => "injected write failure after the log",
             FaultPoint::Flush => "injected flush failure",
             FaultPoint::Sync => "injected sync failure",
-            FaultPoint::SyncWithoutRoom => "injected sync failure for lack of room",
+            FaultPoint::SyncWithoutSpace => "injected sync failure for lack of room",
         }))
     }
 }
@@ -281,7 +281,7 @@ struct Faults {
     write_after_log: Failing,
     flush: Failing,
     sync: Failing,
-    sync_without_room: Failing,
+    sync_without_space: Failing,
     full: bool,
 }
 
@@ -293,12 +293,12 @@ impl Faults {
             FaultPoint::WriteAfterLog => &mut self.write_after_log,
             FaultPoint::Flush => &mut self.flush,
             FaultPoint::Sync => &mut self.sync,
-            FaultPoint::SyncWithoutRoom => &mut self.sync_without_room,
+            FaultPoint::SyncWithoutSpace => &mut self.sync_without_space,
         }
     }
 }
 
-fn no_room(reason: &'static str) -> Error {
+fn no_space(reason: &'static str) -> Error {
     Error::DiskFull {
         engine: "fault",
         reason: reason.into(),
@@ -333,7 +333,7 @@ impl Engine for FaultEngine {
         disk.visible.check(&batch)?;
         disk.attempt(FaultPoint::Write)?;
         if disk.faults.full {
-            return Err(no_room("injected full disk"));
+            return Err(no_space("injected full disk"));
         }
         if let Err(error) = disk.attempt(FaultPoint::WriteAfterLog) {
             disk.unsynced.push(batch);
@@ -364,8 +364,8 @@ impl Engine for FaultEngine {
     fn sync(&self) -> Result<()> {
         let mut disk = self.disk.lock();
         disk.attempt(FaultPoint::Sync)?;
-        disk.attempt(FaultPoint::SyncWithoutRoom)
-            .map_err(|_| no_room("injected sync failure for lack of room"))?;
+        disk.attempt(FaultPoint::SyncWithoutSpace)
+            .map_err(|_| no_space("injected sync failure for lack of room"))?;
         disk.durable_before = disk.durable.clone();
         for batch in std::mem::take(&mut disk.unsynced) {
             disk.durable.apply(batch);
@@ -379,7 +379,7 @@ impl Engine for FaultEngine {
         let mut disk = self.disk.lock();
         disk.attempt(FaultPoint::Sync)?;
         if disk.faults.full {
-            return Err(no_room("injected full disk"));
+            return Err(no_space("injected full disk"));
         }
         disk.durable_before = disk.durable.clone();
         disk.durable = disk.visible.clone();

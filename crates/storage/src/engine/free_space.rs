@@ -101,7 +101,7 @@ impl FreeSpaceGuard {
 
         Some(DiskSpace {
             free_bytes,
-            room_bytes: free_bytes.saturating_sub(reserve_bytes),
+            free_space_bytes: free_bytes.saturating_sub(reserve_bytes),
             missing_bytes,
             // Half of the reserve is for deletes, and the last loan may exceed its bound.
             can_lend: missing_bytes < self.bytes_min / 8 * 3,

@@ -68,7 +68,7 @@ pub struct DiskSpace {
     /// The bytes that the process can use.
     pub free_bytes: u64,
     /// The part of them that writes can use. The engine keeps the rest in reserve.
-    pub room_bytes: u64,
+    pub free_space_bytes: u64,
     /// The bytes that must be freed before there is any room.
     missing_bytes: u64,
     /// Whether enough of the reserve is left for a [loan](crate::ObjectStore::lend_reserve).
@@ -80,13 +80,13 @@ pub struct DiskSpace {
 impl DiskSpace {
     /// Returns the bytes of further data that fit.
     pub fn capacity(&self) -> u64 {
-        self.room_bytes - self.doubled_bytes.min(self.room_bytes / 2)
+        self.free_space_bytes - self.doubled_bytes.min(self.free_space_bytes / 2)
     }
 
     /// Returns by how much the disk must grow to take so many further bytes.
     pub fn shortfall(&self, bytes: u64) -> u64 {
         let needed = bytes + bytes.min(self.doubled_bytes) + self.missing_bytes;
-        needed.saturating_sub(self.room_bytes)
+        needed.saturating_sub(self.free_space_bytes)
     }
 }
 
@@ -197,7 +197,7 @@ pub trait Engine: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`Error::DiskFull`] if such batches are refused.
-    fn check_room_for(&self, claim: Claim) -> Result<()> {
+    fn check_space_for(&self, claim: Claim) -> Result<()> {
         match claim {
             Claim::Write => self.check_room(),
             _ => Ok(()),

@@ -54,7 +54,7 @@ pub(super) fn check_directory(directory: &Path, open: Open<'_>, compaction_round
     check("a flipped bit is reported", &a_flipped_bit_is_reported);
     check("descriptors are bounded", &descriptors_are_bounded);
     check("deletes release disk space", &|directory, open| {
-        room_comes_back_after_deletes(directory, open, compaction_rounds);
+        space_comes_back_after_deletes(directory, open, compaction_rounds);
     });
 }
 
@@ -243,7 +243,7 @@ fn descriptors_are_bounded(directory: &Path, open: Open<'_>) {
     check("after reads");
 }
 
-fn room_comes_back_after_deletes(directory: &Path, open: Open<'_>, rounds: u64) {
+fn space_comes_back_after_deletes(directory: &Path, open: Open<'_>, rounds: u64) {
     const VALUES: u64 = 32;
     const VALUE_BYTES: usize = 64 << 10;
     let engine = open(directory).unwrap();

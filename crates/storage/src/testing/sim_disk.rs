@@ -199,7 +199,7 @@ impl SimDisk {
     }
 
     /// Limits the total size of the files.
-    pub fn set_room(&self, bytes: u64) {
+    pub fn set_free_space(&self, bytes: u64) {
         self.0.lock().room = bytes;
     }
 

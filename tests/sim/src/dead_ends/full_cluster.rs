@@ -43,7 +43,7 @@ pub async fn join_full_cluster(mut ballast: Ballast) -> Result<Relief, String> {
     let fitting = shares(&ballast, before.current.as_ref());
     for place in &members {
         let room = 2 * ballast.value_bytes as u64;
-        world.host(*place, |host| host.disk().leave_room(Some(room)));
+        world.host(*place, |host| host.disk().leave_space(Some(room)));
     }
     let mut failures = 0;
     for place in members.iter().cycle() {

@@ -57,7 +57,7 @@ pub async fn remove_lost_site(mut ballast: Ballast, with_crash: bool) -> Result<
         let owners = ballast.owners(ring.as_ref()).zip(ballast.owners(&next));
         let gained = owners.filter(|(old, new)| !old.contains(&id) && new.contains(&id));
         let room = (gained.count() * ballast.value_bytes * 5 / 4) as u64 + other_bytes;
-        world.host(place, |host| host.disk().leave_room(Some(room)));
+        world.host(place, |host| host.disk().leave_space(Some(room)));
     }
     sleep(NOTICING).await;
 

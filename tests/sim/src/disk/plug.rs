@@ -225,8 +225,8 @@ impl Engine for Plug {
         self.engine.check_room()
     }
 
-    fn check_room_for(&self, claim: Claim) -> Result<()> {
-        let room = self.engine.check_room_for(claim);
+    fn check_space_for(&self, claim: Claim) -> Result<()> {
+        let room = self.engine.check_space_for(claim);
         room.inspect_err(|error| self.compact_if_full(error))
     }
 

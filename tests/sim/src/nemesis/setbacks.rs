@@ -94,7 +94,7 @@ impl Nemesis {
         for place in 0..self.world.places() {
             self.world.host(place, |host| {
                 if host.disk_faults.remove(&Fault::OverfullChange) {
-                    host.disk().leave_room(None);
+                    host.disk().leave_space(None);
                     host.disk().set_full(false);
                 }
             });

@@ -20,8 +20,8 @@ pub(super) fn unpacked(mut file: File) -> io::Result<Box<dyn Read + Send>> {
 
     // A pipe cannot be read twice. The copy has no name, so nobody else can read it.
     if !file.metadata()?.is_file() {
-        let mut copy = tempfile::tempfile().map_err(without_room)?;
-        io::copy(&mut file, &mut copy).map_err(without_room)?;
+        let mut copy = tempfile::tempfile().map_err(without_space)?;
+        io::copy(&mut file, &mut copy).map_err(without_space)?;
         copy.rewind()?;
         file = copy;
     }
@@ -32,7 +32,7 @@ pub(super) fn unpacked(mut file: File) -> io::Result<Box<dyn Read + Send>> {
     Ok(Box::new(Members::after_magic(file)))
 }
 
-fn without_room(error: io::Error) -> io::Error {
+fn without_space(error: io::Error) -> io::Error {
     let directory = std::env::temp_dir();
     io::Error::other(format!(
         "cannot copy the gzip data to {} for its check: {error}; name a file, or set TMPDIR",

@@ -228,7 +228,7 @@ impl Attempts {
         let _alone = registers.catching_up.lock().await;
         let Self { claim, reserve, .. } = *self;
         let promote = |group: Vec<PartitionId>| async move {
-            engine.check_room_for(claim)?;
+            engine.check_space_for(claim)?;
             let losses = registers.acceptor.losses();
             promotion::run(registers, view, &group, Quorum::OfVoters, losses, reserve).await
         };

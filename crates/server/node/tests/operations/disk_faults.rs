@@ -76,7 +76,7 @@ async fn a_sync_on_a_full_disk_leaves_a_write_unknown_and_the_node_running() {
     let nodes = cluster_on(&disk).await;
     let client = nodes[2].client();
     client.put("k", "before", b"").await.unwrap();
-    disk.fail(FaultPoint::SyncWithoutRoom, Failing::Always);
+    disk.fail(FaultPoint::SyncWithoutSpace, Failing::Always);
     disk.set_full(true);
     // Any write makes the node sync, such as a copy of one that the others acknowledge.
     eventually("the disk is found full", async || {
@@ -87,7 +87,7 @@ async fn a_sync_on_a_full_disk_leaves_a_write_unknown_and_the_node_running() {
     let passed_on = client.put("during", "v", b"").await.unwrap();
     assert_ne!(passed_on.coordinator, nodes[2].id());
     assert_eq!(client.values("k").await, ["before"]);
-    disk.fail(FaultPoint::SyncWithoutRoom, Failing::Never);
+    disk.fail(FaultPoint::SyncWithoutSpace, Failing::Never);
     disk.set_full(false);
     eventually("it takes writes again", async || {
         let put = client.put("after", "v", b"").await;

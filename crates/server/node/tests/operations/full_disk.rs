@@ -57,7 +57,7 @@ impl World {
             }
             let options = LogOptions {
                 segment_bytes_max: 16 << 10,
-                room_bytes_min: reserve_bytes,
+                free_space_bytes_min: reserve_bytes,
                 upkeep: Upkeep::Manual,
                 buffers_writes: true,
             };
@@ -85,7 +85,7 @@ impl World {
 
     async fn take_room(&self, reserve_bytes: u64) {
         for (node, disk) in self.nodes.iter().zip(&self.disks) {
-            disk.set_room(disk.used() + reserve_bytes * 9 / 16);
+            disk.set_free_space(disk.used() + reserve_bytes * 9 / 16);
             let status = node.client().status().await;
             let mut problems = status.problems.iter();
             assert!(problems.any(|problem| problem.kind == "disk-full"));
@@ -125,10 +125,10 @@ impl World {
     /// Starts three nodes and a joiner. The last member is full, and has missed linearizable writes.
     async fn joining_beside_a_full_member() -> Self {
         // A catch-up writes its promises in one burst, which can exceed a small reserve.
-        let reserve_bytes = LogOptions::default().room_bytes_min;
+        let reserve_bytes = LogOptions::default().free_space_bytes_min;
         let mut world = Self::filled(3, "linearizable", LARGE, reserve_bytes).await;
         let full = &world.disks[2];
-        full.set_room(full.used() + reserve_bytes * 9 / 16);
+        full.set_free_space(full.used() + reserve_bytes * 9 / 16);
 
         let client = world.client().await;
         let put = async |key: &String| client.put(format!("new {key}"), "tea").await.is_ok();
@@ -181,9 +181,9 @@ async fn a_drop_empties_a_full_disk_after_tombstones_have_taken_their_share_of_t
     let world = World::full(1, "strict").await;
     let disk = &world.disks[0];
     let client = world.nodes[0].client();
-    disk.set_room(u64::MAX);
+    disk.set_free_space(u64::MAX);
     let small = client.put("small", "v", b"").await.unwrap();
-    disk.set_room(disk.used() + RESERVE_BYTES * 12 / 32);
+    disk.set_free_space(disk.used() + RESERVE_BYTES * 12 / 32);
     assert!(!client.status().await.problems.is_empty());
     let refused = client.delete("small", &small.context).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
@@ -204,8 +204,8 @@ async fn deletes_of_values_that_are_smaller_than_their_tombstones_empty_a_full_d
 #[tokio::test(start_paused = true)]
 async fn a_full_replica_gets_the_deletes_that_it_has_missed_among_writes_that_it_refuses() {
     let mut world = World::full(3, "strict").await;
-    world.disks[0].set_room(u64::MAX);
-    world.disks[1].set_room(u64::MAX);
+    world.disks[0].set_free_space(u64::MAX);
+    world.disks[1].set_free_space(u64::MAX);
     let client = world.client().await;
     world.nodes[2].stop().await;
     let exchange = async |key: &String| {
@@ -220,8 +220,8 @@ async fn a_full_replica_gets_the_deletes_that_it_has_missed_among_writes_that_it
 #[tokio::test(start_paused = true)]
 async fn a_full_node_passes_writes_on_to_owners_with_room() {
     let world = World::full(3, "strict").await;
-    world.disks[1].set_room(u64::MAX);
-    world.disks[2].set_room(u64::MAX);
+    world.disks[1].set_free_space(u64::MAX);
+    world.disks[2].set_free_space(u64::MAX);
     assert_eq!(world.write().await, Ok(()));
 }
 
@@ -258,7 +258,7 @@ async fn a_full_member_that_receives_no_data_does_not_block_a_join() {
 #[tokio::test(start_paused = true)]
 async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
     // A transfer writes whole pages, and the last one can exceed a small reserve.
-    let reserve_bytes = LogOptions::default().room_bytes_min;
+    let reserve_bytes = LogOptions::default().free_space_bytes_min;
 
     for settings in by_tier(&["strict"][..], &["strict", "linearizable"]) {
         let world = World::filled(
@@ -268,10 +268,10 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
             reserve_bytes,
         )
         .await;
-        let room_of = |disk: &SimDisk| disk.used() + reserve_bytes + (256 << 10);
-        let rooms = Vec::from_iter(world.disks.iter().map(room_of));
+        let free_space_of = |disk: &SimDisk| disk.used() + reserve_bytes + (256 << 10);
+        let rooms = Vec::from_iter(world.disks.iter().map(free_space_of));
         for (disk, room) in world.disks.iter().zip(&rooms) {
-            disk.set_room(*room);
+            disk.set_free_space(*room);
         }
 
         world.nodes[3].client().leave().await;
@@ -287,7 +287,7 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
         let leaver = world.nodes[3].client();
         for key in &world.keys[..20] {
             for ((node, disk), room) in world.nodes[..3].iter().zip(&world.disks).zip(&rooms) {
-                disk.set_room((disk.used() + reserve_bytes * 9 / 16).min(*room));
+                disk.set_free_space((disk.used() + reserve_bytes * 9 / 16).min(*room));
 
                 // An engine that last found room would not look again before 64 KiB of writes.
                 let engine = node.parts().store().engine();
@@ -300,7 +300,7 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
         })
         .await;
         for (disk, room) in world.disks.iter().zip(rooms) {
-            disk.set_room(room);
+            disk.set_free_space(room);
         }
 
         let service = world.nodes[0].running().parts().service();
@@ -321,7 +321,7 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
 async fn two_full_replicas_hide_no_write_from_a_read_or_a_delete() {
     let world = World::filled(5, "value-bytes-max=999", (0, 8), RESERVE_BYTES).await;
     for disk in &world.disks[3..] {
-        disk.set_room(disk.used() + RESERVE_BYTES * 9 / 16);
+        disk.set_free_space(disk.used() + RESERVE_BYTES * 9 / 16);
     }
     tokio::time::sleep(Duration::from_secs(10)).await;
 

@@ -353,7 +353,7 @@ impl Core {
     }
 
     fn segment_bytes_max(&self) -> u32 {
-        let by_reserve = match self.options.room_bytes_min {
+        let by_reserve = match self.options.free_space_bytes_min {
             0 => u64::MAX,
             reserve => (reserve / SEGMENTS_IN_RESERVE).max(SEGMENT_BYTES_MIN),
         };

@@ -61,7 +61,8 @@ impl Core {
         needed.store(survey.retire_bytes, Ordering::Relaxed);
         // Earlier releases can open the log only if its segments are deleted in order. That is
         // given up if it would leave the disk full.
-        survey.is_in_order = survey.is_in_order && !matches!(survey.choose(), Choice::NoRoomFor(_));
+        survey.is_in_order =
+            survey.is_in_order && !matches!(survey.choose(), Choice::NoSpaceFor(_));
 
         match survey.choose() {
             Choice::Nothing => return Ok(false),
@@ -72,7 +73,7 @@ impl Core {
                 let is_urgent = survey.is_urgent();
                 *under_way = walk.map(|walk| Compaction { walk, is_urgent });
             }
-            Choice::NoRoomFor(number) => {
+            Choice::NoSpaceFor(number) => {
                 let file = self.path.join(segment::log_name(number));
                 let reason = format!("no room for the live data of {}", file.display()).into();
                 return Err(Error::DiskFull {

@@ -84,11 +84,11 @@ const NAME: &str = "log";
 #[derive(Clone, Debug)]
 pub struct LogOptions {
     /// Greatest size of a log segment in bytes. Small logs have smaller ones, and none is larger
-    /// than a quarter of `room_bytes_min`, or 1 MiB, unless that is 0. Default 64 MiB.
+    /// than a quarter of `free_space_bytes_min`, or 1 MiB, unless that is 0. Default 64 MiB.
     pub segment_bytes_max: u32,
     /// Free disk space in bytes below which writes fail with [`Error::DiskFull`], except those
     /// with a [`Claim`] on this reserve. Default 64 MiB.
-    pub room_bytes_min: u64,
+    pub free_space_bytes_min: u64,
     /// What runs the background work. Default [`Upkeep::Thread`].
     pub upkeep: Upkeep,
     /// Whether writes wait in memory until [`flush`](Engine::flush) or [`sync`](Engine::sync), and
@@ -111,7 +111,7 @@ impl Default for LogOptions {
     fn default() -> Self {
         Self {
             segment_bytes_max: 64 << 20,
-            room_bytes_min: 64 << 20,
+            free_space_bytes_min: 64 << 20,
             upkeep: Upkeep::default(),
             buffers_writes: false,
         }
@@ -251,14 +251,14 @@ impl Engine for LogEngine {
     }
 
     fn check_room(&self) -> Result<()> {
-        self.check_room_for(Claim::Write)
+        self.check_space_for(Claim::Write)
     }
 
     fn disk_space(&self) -> Option<super::DiskSpace> {
         self.core.free_space.space()
     }
 
-    fn check_room_for(&self, claim: Claim) -> Result<()> {
+    fn check_space_for(&self, claim: Claim) -> Result<()> {
         let room = self.core.free_space.check_claim(claim);
         room.inspect_err(|_| self.wake_keeper())
     }

@@ -153,7 +153,7 @@ impl Core {
         }
 
         Self {
-            free_space: FreeSpaceGuard::new(NAME, &path, options.room_bytes_min, move || {
+            free_space: FreeSpaceGuard::new(NAME, &path, options.free_space_bytes_min, move || {
                 disk.free_bytes()
             }),
             path,

@@ -44,7 +44,7 @@ pub(super) enum Choice {
     /// Copy the live data of this segment.
     Empty(u32),
     /// Compaction is due, but the disk has no room for the live data of this segment.
-    NoRoomFor(u32),
+    NoSpaceFor(u32),
 }
 
 /// Dead data that a log may have, in percent of its live data. Under uniform overwrites, compaction
@@ -96,7 +96,7 @@ impl Survey {
         }
         match next {
             Some(segment) if self.fits(segment) => Choice::Empty(segment.number),
-            Some(segment) => Choice::NoRoomFor(segment.number),
+            Some(segment) => Choice::NoSpaceFor(segment.number),
             None => Choice::Nothing,
         }
     }

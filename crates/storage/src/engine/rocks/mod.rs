@@ -183,7 +183,7 @@ impl RocksEngine {
             families,
             setup,
             free_space: Arc::new(
-                FreeSpaceGuard::new("rocksdb", path, options.room_bytes_min, {
+                FreeSpaceGuard::new("rocksdb", path, options.free_space_bytes_min, {
                     let path = path.to_owned();
                     move || free_space::free_bytes(&path)
                 })
@@ -449,7 +449,7 @@ impl Engine for RocksEngine {
         self.free_space.space()
     }
 
-    fn check_room_for(&self, claim: Claim) -> Result<()> {
+    fn check_space_for(&self, claim: Claim) -> Result<()> {
         self.free_space.check_claim(claim)
     }
 
@@ -562,7 +562,7 @@ fn refuse_incomplete_store(path: &Path, found: &[String], known: &[Family]) -> R
 }
 
 /// An exceeded quota counts as a full disk. RocksDB does not know it.
-fn is_lack_of_room(text: &str) -> bool {
+fn is_lack_of_space(text: &str) -> bool {
     ["No space left", "NoSpace", "quota exceeded"]
         .iter()
         .any(|words| text.contains(words))
@@ -574,7 +574,7 @@ fn explain(path: &Path, error: &rocksdb::Error) -> Error {
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
     let reason = text.as_str().into();
 
-    if is_lack_of_room(&text) {
+    if is_lack_of_space(&text) {
         Error::DiskFull {
             engine: "rocksdb",
             reason,

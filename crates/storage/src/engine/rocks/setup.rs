@@ -41,7 +41,7 @@ pub struct RocksOptions {
     /// this reserve. Writes also leave room for a flush and a compaction: the size of the write
     /// buffers, and that of the tables up to 2 GiB, or of a merge of level 0 if that is more. After
     /// filling the disk completely RocksDB may need a restart. Default 64 MiB.
-    pub room_bytes_min: u64,
+    pub free_space_bytes_min: u64,
     /// Greatest number of open tables; further ones are opened when they are read. The default
     /// `None` keeps all open: reads are faster, but the process must be allowed to open that many
     /// files.
@@ -54,7 +54,7 @@ impl Default for RocksOptions {
             memory_bytes: 128 << 20,
             log_bytes_max: 256 << 20,
             background_bytes_per_sec_max: 512 << 20,
-            room_bytes_min: 64 << 20,
+            free_space_bytes_min: 64 << 20,
             tables_open_max: None,
         }
     }

@@ -106,7 +106,7 @@ fn the_default_family_exists_only_if_requested() {
 fn with_low_disk_space_only_store_entries_are_written() {
     let directory = tempfile::tempdir().unwrap();
     let options = RocksOptions {
-        room_bytes_min: u64::MAX,
+        free_space_bytes_min: u64::MAX,
         ..RocksOptions::default()
     };
     let engine = RocksEngine::open(directory.path(), FAMILIES, &options).unwrap();
@@ -163,7 +163,7 @@ fn a_full_disk_takes_deletes_and_gets_their_room_back() {
     // Writes need half as much again as the disk has, and deletes less than half of it.
     let free = crate::engine::free_space::free_bytes(directory.path()).unwrap();
     let options = RocksOptions {
-        room_bytes_min: free + free / 2,
+        free_space_bytes_min: free + free / 2,
         ..RocksOptions::default()
     };
     let engine = RocksEngine::open(directory.path(), FAMILIES, &options).unwrap();
@@ -367,7 +367,7 @@ fn the_time_that_writers_wait_for_memory_is_counted() {
 fn an_exceeded_quota_is_a_full_disk() {
     for code in [rustix::io::Errno::DQUOT, rustix::io::Errno::NOSPC] {
         let text = std::io::Error::from(code).to_string();
-        assert!(super::is_lack_of_room(&text), "{text}");
+        assert!(super::is_lack_of_space(&text), "{text}");
     }
 }
 

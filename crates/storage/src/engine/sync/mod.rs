@@ -120,7 +120,7 @@ impl GroupCommit {
         if !self.shared.full.load(Ordering::Relaxed) {
             return Ok(());
         }
-        self.shared.engine.check_room_for(batch.claim())
+        self.shared.engine.check_space_for(batch.claim())
     }
 
     /// Applies a batch and returns its number, for [`wait_durable`](Self::wait_durable) and

@@ -281,7 +281,7 @@ fn a_sync_that_overtakes_another_answers_the_waiters_of_both() {
 fn a_waiter_keeps_its_error_when_the_disk_has_space_again() {
     let (engine, sync) = manual(Durability::Sync);
     let mut wait = sync.wait_fsync(write(&sync).unwrap());
-    engine.fail(FaultPoint::SyncWithoutRoom, Failing::Next(1));
+    engine.fail(FaultPoint::SyncWithoutSpace, Failing::Next(1));
     assert!(sync.run_pending() && sync.run_pending() && !sync.is_full());
     assert!(matches!(poll(&mut wait), Some(Err(Error::Unsynced { .. }))));
 }
@@ -420,7 +420,7 @@ impl Engine for GatedEngine {
 fn after_a_sync_on_a_full_disk_writes_are_refused_until_all_data_is_rewritten() {
     let (engine, sync) = manual(Durability::Sync);
     let mut wait = sync.wait_fsync(write(&sync).unwrap());
-    engine.fail(FaultPoint::SyncWithoutRoom, Failing::Always);
+    engine.fail(FaultPoint::SyncWithoutSpace, Failing::Always);
     engine.set_full(true);
     assert!(sync.run_pending());
     assert!(matches!(poll(&mut wait), Some(Err(Error::Unsynced { .. }))));
@@ -440,7 +440,7 @@ fn after_a_sync_on_a_full_disk_writes_are_refused_until_all_data_is_rewritten() 
     );
     assert!(!sync.is_full() && sync.poison().is_none());
     assert_eq!(sync.sync_failures(), 1);
-    engine.fail(FaultPoint::SyncWithoutRoom, Failing::Never);
+    engine.fail(FaultPoint::SyncWithoutSpace, Failing::Never);
     let mut wait = sync.wait_fsync(write(&sync).unwrap());
     assert!(sync.run_pending());
     assert!(matches!(poll(&mut wait), Some(Ok(()))));
@@ -450,7 +450,7 @@ fn after_a_sync_on_a_full_disk_writes_are_refused_until_all_data_is_rewritten() 
 fn a_disk_that_fails_while_full_needs_a_new_opening() {
     let (engine, sync) = manual(Durability::Sync);
     write(&sync).unwrap();
-    for point in [FaultPoint::SyncWithoutRoom, FaultPoint::Sync] {
+    for point in [FaultPoint::SyncWithoutSpace, FaultPoint::Sync] {
         engine.fail(point, Failing::Next(1));
         assert!(sync.shared.sync().is_err());
     }
@@ -464,7 +464,7 @@ fn the_sync_thread_recovers_from_a_full_disk() {
     let engine = FaultEngine::new([Family::META]);
     let sync =
         GroupCommit::new(Arc::new(engine.clone()), Durability::Sync, SyncMode::Thread).unwrap();
-    engine.fail(FaultPoint::SyncWithoutRoom, Failing::Next(1));
+    engine.fail(FaultPoint::SyncWithoutSpace, Failing::Next(1));
     write(&sync).unwrap();
     assert!(matches!(sync.sync_now(), Err(Error::Unsynced { .. })));
     let deadline = Instant::now() + Duration::from_secs(60);

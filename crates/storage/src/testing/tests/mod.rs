@@ -81,7 +81,7 @@ fn check_log_in_a_directory(flaw: Flaw) {
     // Without the upkeep thread, each run has the same files, and none is ever compacted.
     let options = LogOptions {
         segment_bytes_max: 64 << 10,
-        room_bytes_min: 0,
+        free_space_bytes_min: 0,
         upkeep: Upkeep::Manual,
         buffers_writes: true,
     };

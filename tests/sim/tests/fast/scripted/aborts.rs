@@ -283,7 +283,7 @@ fn a_leave_that_is_cancelled_on_full_disks_stays_cancelled() {
         for place in 0..4 {
             cluster
                 .world
-                .host(place, |host| host.disk().leave_room(None));
+                .host(place, |host| host.disk().leave_space(None));
             cluster.restart(place);
         }
         has_ended && cluster.ends_with(4).await

@@ -103,7 +103,7 @@ metrics! {
     TREES_COUNTED: Gauge "hash_tree_counted_ratio" "Fraction of the Merkle trees that is built, from 0 to 1"
 
     DISK_FREE: Gauge "disk_free_bytes" "Free space on the disk of the data directory; absent with the engine `memory`"
-    DISK_ROOM: Gauge "disk_room_bytes" "The part of the free space that writes can use before the disk counts as full; absent with the engine `memory`"
+    DISK_SPACE: Gauge "disk_room_bytes" "The part of the free space that writes can use before the disk counts as full; absent with the engine `memory`"
     DISK_FULL: Gauge "disk_full" "1 while writes are refused because the disk is full"
     WRITES_REFUSED: Gauge "storage_poisoned" "1 after a failed fsync: writes are refused until the node is restarted"
     DAMAGED: Counter "damaged_records" "Damaged records found"

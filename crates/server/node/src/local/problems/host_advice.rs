@@ -52,7 +52,7 @@ pub(super) fn of(kind: Kind) -> Option<&'static str> {
              otherwise check the network between the copies"
         }
         Kind::IdConflict => "stop the copy that runs on a duplicate of the other's directory",
-        Kind::ChangeRoom => "enlarge that disk",
+        Kind::ChangeSpace => "enlarge that disk",
         Kind::Worker => "the log has its errors; the node retries the work automatically",
         Kind::Creation => "start the members that are down",
         Kind::Copies => "start more copies",

@@ -258,7 +258,7 @@ kinds! {
         "two nodes have the id of NODE"
         => "stop the node that runs on a copy of the other's data directory, and start it with an \
          empty data directory and without `id`; `dynamokv members` shows the addresses"
-    ChangeRoom "change-room" Observed after 0:
+    ChangeSpace "change-room" Observed after 0:
         "the membership change moves data to NODE, whose disk is full"
         => "enlarge that disk, or run `dynamokv cancel`, which takes the change back and deletes \
          the copies that it has made. The removal of a dead node cannot be cancelled"

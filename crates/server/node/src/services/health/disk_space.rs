@@ -14,7 +14,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The share by which the data must be able to grow. A share of the disk would be no measure, since
 /// other files may fill most of it.
 const GROWTH_PERCENT: u64 = 15;
-const ROOM_BYTES_MIN: u64 = 512 << 20;
+const FREE_SPACE_BYTES_MIN: u64 = 512 << 20;
 
 /// Checks for as long as the node runs.
 pub(crate) async fn watch(health: &HealthChecks) {
@@ -29,16 +29,17 @@ pub(crate) async fn watch(health: &HealthChecks) {
 }
 
 fn shortage(engine: &dyn Engine) -> Option<String> {
-    let room_bytes = engine.disk_space()?.capacity();
+    let free_space_bytes = engine.disk_space()?.capacity();
     let statistics = engine.statistics().ok().flatten();
     let data_bytes = statistics.map_or(0, |statistics| statistics.table_bytes);
-    is_low(room_bytes, data_bytes).then(|| format!("writes stop after {} MiB", room_bytes >> 20))
+    is_low(free_space_bytes, data_bytes)
+        .then(|| format!("writes stop after {} MiB", free_space_bytes >> 20))
 }
 
 /// A disk without any room has a kind of its own.
-fn is_low(room_bytes: u64, data_bytes: u64) -> bool {
-    let wanted_bytes = ROOM_BYTES_MIN.max(data_bytes / 100 * GROWTH_PERCENT);
-    (1..wanted_bytes).contains(&room_bytes)
+fn is_low(free_space_bytes: u64, data_bytes: u64) -> bool {
+    let wanted_bytes = FREE_SPACE_BYTES_MIN.max(data_bytes / 100 * GROWTH_PERCENT);
+    (1..wanted_bytes).contains(&free_space_bytes)
 }
 
 #[cfg(test)]
@@ -47,15 +48,15 @@ mod tests {
 
     #[test]
     fn the_room_must_let_the_data_grow() {
-        for (room_mib, data_mib, expected) in [
+        for (free_space_mib, data_mib, expected) in [
             (0, 100, false),
             (11, 0, true),
             (512, 0, false),
             (14_000, 100_000, true),
             (16_000, 100_000, false),
         ] {
-            let low = is_low(room_mib << 20, data_mib << 20);
-            assert_eq!(low, expected, "{room_mib} {data_mib}");
+            let low = is_low(free_space_mib << 20, data_mib << 20);
+            assert_eq!(low, expected, "{free_space_mib} {data_mib}");
         }
     }
 }

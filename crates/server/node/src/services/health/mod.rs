@@ -6,7 +6,7 @@
 //! there. Items that fail again and again are in [`retries`](crate::local::problems::retries).
 
 pub(crate) mod certificate;
-mod change_room;
+mod change_space;
 pub(crate) mod changes;
 pub(crate) mod disk_space;
 pub(crate) mod file_descriptors;
@@ -164,9 +164,9 @@ pub(crate) fn check(health: &HealthChecks) {
     losses::check(health, &view);
     linearizable_loss(health);
     counts(health, &view);
-    room(health);
+    free_space(health);
     keyspaces::check(health, &view);
-    change_room::check(health, &view);
+    change_space::check(health, &view);
     redis::check(health);
     releases::check(health);
     let problems = &health.problems;
@@ -356,7 +356,7 @@ fn linearizable_loss(health: &HealthChecks) {
 }
 
 /// Checks whether the catalog is nine tenths full.
-fn room(health: &HealthChecks) {
+fn free_space(health: &HealthChecks) {
     let keyspaces = KEYSPACES_MAX / 10 * 9;
     let tokens = TOKENS_MAX / 10 * 9;
     let table = health.keyspaces.table();
@@ -389,8 +389,8 @@ fn store(health: &HealthChecks) {
     let stalled = probe.stalled();
     let mut failure = stalled.map(|took| format!("a write has taken {} s", took.as_secs()));
     let mut full = store.is_full().then(String::new);
-    let no_room = store.engine().check_room().err();
-    match no_room.or_else(|| probe.write_failure(store)) {
+    let no_space = store.engine().check_room().err();
+    match no_space.or_else(|| probe.write_failure(store)) {
         Some(Error::DiskFull { reason, .. } | Error::Unsynced { reason }) => {
             full = Some(reason.to_string());
         }

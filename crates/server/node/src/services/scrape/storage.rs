@@ -21,7 +21,7 @@ pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
         space.map(|it| ([], it.free_bytes as f64)),
     )?;
     page.gauges(
-        &metric::DISK_ROOM,
+        &metric::DISK_SPACE,
         space.map(|it| ([], it.capacity() as f64)),
     )?;
     page.gauge(&metric::WRITES_REFUSED, u32::from(store.poison().is_some()))?;

@@ -133,10 +133,10 @@ fn compaction_works_harder_as_room_gets_short_and_says_when_it_has_none() {
     fill(&engine, (0..1_000).chain((0..1_000).step_by(4)));
     assert_eq!(copied(&engine), 0);
     let before = disk.used();
-    disk.set_room(before + 1_000);
+    disk.set_free_space(before + 1_000);
     assert!(matches!(engine.run_upkeep(), Err(Error::DiskFull { .. })));
     assert!(engine.compaction_failure().is_some() && engine.failure().is_none());
-    disk.set_room(before + 100_000);
+    disk.set_free_space(before + 100_000);
     upkeep(&engine);
     assert!(engine.compaction_failure().is_none());
     assert!(
@@ -201,8 +201,8 @@ fn manifests_do_not_take_what_compaction_gains_on_a_full_disk() {
     write_all(&mut (0..80).step_by(2));
     let garbage = disk.used() - before;
     drop(engine);
-    options.room_bytes_min = 1 << 30;
-    disk.set_room(disk.used() + (200 << 10));
+    options.free_space_bytes_min = 1 << 30;
+    disk.set_free_space(disk.used() + (200 << 10));
     let engine = LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &options).unwrap();
     upkeep(&engine);
     let left = disk.used().saturating_sub(before);

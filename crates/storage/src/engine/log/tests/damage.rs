@@ -139,7 +139,7 @@ fn compaction_passes_over_a_damaged_value_and_keeps_it_lost() {
     fill(&engine, 0..300);
     assert!(disk.replace(&[50; 1_000], &[6; 1_000]) && engine.losses().is_empty());
     fill(&engine, (0..50).chain((60..300).step_by(3)));
-    disk.set_room(disk.used() + 50_000);
+    disk.set_free_space(disk.used() + 50_000);
     upkeep(&engine);
     assert!(disk.open(&segment::log_name(1)).is_err());
     assert_eq!(*engine.losses()[0].file, segment::log_name(1));
@@ -275,7 +275,7 @@ fn a_disk_that_is_full_to_the_last_byte_piles_nothing_up() {
         write(&engine, number % 10, 1_000);
         engine.flush().unwrap();
     }
-    disk.set_room(disk.used() + 20);
+    disk.set_free_space(disk.used() + 20);
     let pending = || {
         assert!((0..10).any(|_| engine.run_upkeep().is_err()));
         engine.core.head.lock().pending.len()
@@ -283,7 +283,7 @@ fn a_disk_that_is_full_to_the_last_byte_piles_nothing_up() {
     pending();
     assert_eq!(pending(), pending());
     assert!(!disk.names().iter().any(|name| segment::is_draft(name)));
-    disk.set_room(u64::MAX);
+    disk.set_free_space(u64::MAX);
     upkeep(&engine);
     assert!(disk.used() < 200_000 && engine.compaction_failure().is_none());
 }

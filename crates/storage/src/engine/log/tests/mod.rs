@@ -16,7 +16,7 @@ impl Disk for TempDirectory {
     fn open(&mut self) -> Box<dyn Engine> {
         // A file system in memory may be smaller than the default reserve.
         let mut options = LogOptions::default();
-        options.room_bytes_min = by_tier(0, options.room_bytes_min);
+        options.free_space_bytes_min = by_tier(0, options.free_space_bytes_min);
         Box::new(LogEngine::open(self.0.path(), FAMILIES, &options).unwrap())
     }
 
@@ -93,7 +93,7 @@ impl Disk for SimDirectory {
 fn by_hand() -> LogOptions {
     LogOptions {
         segment_bytes_max: 64 << 10,
-        room_bytes_min: 0,
+        free_space_bytes_min: 0,
         upkeep: Upkeep::Manual,
         buffers_writes: true,
     }
@@ -208,13 +208,13 @@ fn after_a_full_disk_writes_work_again_without_a_restart() {
     let engine = LogEngine::open_on(Arc::new(disk.clone()), FAMILIES, &by_hand()).unwrap();
     put(&engine, "before");
     engine.sync().unwrap();
-    disk.set_room(disk.used());
+    disk.set_free_space(disk.used());
     (0..100).for_each(|n| write(&engine, n, 1_000));
     let error = engine.sync().unwrap_err();
     assert!(matches!(error, Error::DiskFull { .. }), "{error}");
     assert!(holds(&engine, "before") && engine.failure().is_none());
     assert!(engine.rewrite().is_err());
-    disk.set_room(u64::MAX);
+    disk.set_free_space(u64::MAX);
     engine.rewrite().unwrap();
     disk.kill();
     drop(engine);
@@ -232,7 +232,7 @@ fn after_a_full_disk_writes_work_again_without_a_restart() {
 fn writes_are_refused_before_the_disk_is_completely_full() {
     let directory = tempfile::tempdir().unwrap();
     let options = LogOptions {
-        room_bytes_min: u64::MAX,
+        free_space_bytes_min: u64::MAX,
         ..by_hand()
     };
     let engine = LogEngine::open(directory.path(), FAMILIES, &options).unwrap();

@@ -48,7 +48,7 @@ impl Life {
     fn open(&mut self) {
         let options = LogOptions {
             segment_bytes_max: [300, 2_000, 8_000][self.dice.below(3)],
-            room_bytes_min: 0,
+            free_space_bytes_min: 0,
             upkeep: Upkeep::Manual,
             buffers_writes: true,
         };

@@ -424,7 +424,7 @@ fn after_a_sync_on_a_full_disk_the_store_recovers_with_new_epochs() {
     let disk = disk();
     let store = open(&disk);
     let first = blind(&store, "k", "x").unwrap();
-    disk.fail(FaultPoint::SyncWithoutRoom, Failing::Next(1));
+    disk.fail(FaultPoint::SyncWithoutSpace, Failing::Next(1));
     let _wait = store.wait_fsync(first.seq);
     assert!(store.run_pending_syncs());
     let refused = blind(&store, "k", "y").unwrap_err();

@@ -27,7 +27,7 @@ impl World {
     fn with_free(parts: u64) -> Self {
         let disk = SimDisk::new(1);
         let log = LogOptions {
-            room_bytes_min: RESERVE,
+            free_space_bytes_min: RESERVE,
             upkeep: Upkeep::Manual,
             ..LogOptions::default()
         };
@@ -37,7 +37,7 @@ impl World {
         blind(&store, "small", "x").unwrap();
         let deleted = delete(&store, "deleted").unwrap();
         store.engine().sync().unwrap();
-        disk.set_room(disk.used() + RESERVE / 32 * parts);
+        disk.set_free_space(disk.used() + RESERVE / 32 * parts);
         assert_eq!(store.engine().check_room().is_ok(), parts >= 32);
         Self {
             disk,
@@ -114,7 +114,7 @@ fn the_siblings_that_a_delete_writes_again_leave_room_for_compaction() {
     store.engine().sync().unwrap();
 
     // Only one of the two fits, and it is still in memory when the other arrives.
-    disk.set_room(disk.used() + RESERVE / 64 * 23);
+    disk.set_free_space(disk.used() + RESERVE / 64 * 23);
     let [first, second] = deletes.map(|(key, delta)| store.join(&key, &delta, |_| {}).map(drop));
     assert!(first.is_ok(), "{first:?}");
     assert!(matches!(second, Err(Error::DiskFull { .. })), "{second:?}");
@@ -160,7 +160,7 @@ fn repeated_refusals_cost_no_sync_and_a_delete_does_not_end_them() {
         blind(&store, "new", "x").unwrap_err();
     }
     assert_eq!(syncs(), before);
-    disk.set_room(u64::MAX);
+    disk.set_free_space(u64::MAX);
     blind(&store, "new", "x").unwrap();
     assert!(!store.is_full());
 }
@@ -172,7 +172,7 @@ fn a_tombstone_keeps_its_confirmation_after_a_refused_removal() {
     let store = &world.store;
     let hash = world.deleted.hash;
     store.delete_tombstone(&key, hash).unwrap_err();
-    world.disk.set_room(u64::MAX);
+    world.disk.set_free_space(u64::MAX);
     let change = 1;
     let since_ms = 1;
     let proof = TombstoneConfirmation { change, since_ms };
@@ -223,7 +223,7 @@ fn a_disk_that_grows_by_its_shortfall_has_the_capacity() {
         let space = || store.engine().disk_space().unwrap();
         let size = disk.used() + space().free_bytes;
 
-        disk.set_room(size + space().shortfall(RESERVE));
+        disk.set_free_space(size + space().shortfall(RESERVE));
         assert_eq!(space().capacity(), RESERVE, "{free}");
     }
 }

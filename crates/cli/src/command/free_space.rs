@@ -4,7 +4,7 @@ use dynamokv_rpc::operator::Shortage;
 use dynamokv_rpc::pb::{Member, PlannedShare};
 
 use super::console::cluster;
-use crate::args::RoomArgs;
+use crate::args::SpaceArgs;
 use crate::error::{Error, Result};
 use crate::node::Connect;
 
@@ -18,14 +18,14 @@ enum Refuses {
 }
 
 /// How a command treats a lack of room.
-pub(super) struct RoomCheck<'a> {
+pub(super) struct SpaceCheck<'a> {
     connect: &'a Connect,
     refuses: Refuses,
     /// The free space of the node that the command is about to start.
     new_node_free_bytes: Option<u64>,
 }
 
-impl<'a> RoomCheck<'a> {
+impl<'a> SpaceCheck<'a> {
     pub(super) fn warning(connect: &'a Connect) -> Self {
         Self {
             connect,
@@ -34,7 +34,7 @@ impl<'a> RoomCheck<'a> {
         }
     }
 
-    pub(super) fn refusing(connect: &'a Connect, args: &RoomArgs) -> Self {
+    pub(super) fn refusing(connect: &'a Connect, args: &SpaceArgs) -> Self {
         Self::unless_ignored(connect, Refuses::Clear, args.ignore_space)
     }
 

@@ -13,13 +13,13 @@ use crate::membership::gains;
 pub(super) fn check(health: &HealthChecks, view: &View) {
     let gossip = health.cluster.gossip();
     let has_registers = health.keyspaces.has_linearizable();
-    let lacking = gossip.with(|gossip| lacking_room(gossip, view, has_registers));
-    health.problems.replace(Kind::ChangeRoom, lacking);
+    let lacking = gossip.with(|gossip| lacking_space(gossip, view, has_registers));
+    health.problems.replace(Kind::ChangeSpace, lacking);
 }
 
 /// Returns the full nodes that hold the change up, and what each lacks. O(members), and
 /// O(partitions) for each full disk.
-fn lacking_room(gossip: &Gossip, view: &View, has_registers: bool) -> Vec<(NodeId, String)> {
+fn lacking_space(gossip: &Gossip, view: &View, has_registers: bool) -> Vec<(NodeId, String)> {
     let Some((next, open)) = view.next.as_ref().zip(gossip.open_change()) else {
         return Vec::new();
     };
