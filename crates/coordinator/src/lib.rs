@@ -30,7 +30,7 @@ pub use remote_error::RemoteError;
 pub use replica::Replica;
 pub use request::{
     Forwarded, GetReply, GetRequest, Options, PutReply, PutRequest, ReplicaRead, ReplicaWrite,
-    Terms,
+    WriteOptions,
 };
 pub use transport::{HintSink, ReplicaTransport};
 

@@ -78,7 +78,7 @@ impl PutRequest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
-pub struct Terms {
+pub struct WriteOptions {
     /// The write replaces all earlier values, whether its context covers them or not. A delete then
     /// needs no context.
     pub last_writer: bool,

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite,
-    Terms,
+    WriteOptions,
 };
 
 /// Calls to other nodes. `timeout` limits each call and is sent with it.
@@ -79,11 +79,11 @@ pub trait ReplicaTransport: Send + Sync + 'static {
         &self,
         to: NodeId,
         request: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
         timeout: Duration,
     ) -> impl Future<Output = Result<Result<PutReply, Error>, ReplicaError>> + Send {
         async move {
-            if terms != Terms::default() {
+            if write_options != WriteOptions::default() {
                 let reason = "the terms of a write cannot be forwarded";
                 return Err(ReplicaError::Failed(reason.to_owned()));
             }

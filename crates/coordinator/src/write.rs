@@ -25,14 +25,14 @@ use tokio::time::Instant;
 use self::own::OwnWrites;
 use crate::{
     Answer, AnswerKind, Coordinator, Error, Forwarded, HintSink, Membership, PutReply, PutRequest,
-    Refusal, ReplicaTransport, RunPeriod, Terms,
+    Refusal, ReplicaTransport, RunPeriod, WriteOptions,
 };
 
 /// A write that was admitted.
 struct AdmittedWrite {
     permit: OwnedSemaphorePermit,
     time: TimeLimits,
-    terms: Terms,
+    write_options: WriteOptions,
 }
 
 #[derive(Clone, Copy)]
@@ -54,15 +54,19 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// # Errors
     /// Each [`Error`] says whether the write was applied, was not applied, or may have been.
     pub async fn put(&self, request: PutRequest) -> Result<PutReply, Error> {
-        self.write(request, Terms::default()).await
+        self.write(request, WriteOptions::default()).await
     }
 
     /// As [`put`](Self::put), on further terms.
     ///
     /// # Errors
     /// As those of [`put`](Self::put).
-    pub async fn write(&self, request: PutRequest, terms: Terms) -> Result<PutReply, Error> {
-        batch::only(self.write_all([(request, terms)].into_iter())).await
+    pub async fn write(
+        &self,
+        request: PutRequest,
+        write_options: WriteOptions,
+    ) -> Result<PutReply, Error> {
+        batch::only(self.write_all([(request, write_options)].into_iter())).await
     }
 
     /// Carries out several [`write`](Self::write)s as one batch. Those that this node coordinates
@@ -70,13 +74,13 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// each other node. Returns the results as they come, each with the index of its request.
     pub fn write_all(
         &self,
-        writes: impl ExactSizeIterator<Item = (PutRequest, Terms)>,
+        writes: impl ExactSizeIterator<Item = (PutRequest, WriteOptions)>,
     ) -> impl Stream<Item = (usize, Result<PutReply, Error>)> + Send + Unpin {
         let mut own = OwnWrites::begin(self, writes.len());
         let mut others = Vec::new();
 
-        for (index, (request, terms)) in writes.enumerate() {
-            match own.apply_if_owner(index, &request, terms) {
+        for (index, (request, write_options)) in writes.enumerate() {
+            match own.apply_if_owner(index, &request, write_options) {
                 Ok(None) => {}
                 Ok(Some(admitted)) => {
                     let forwarded = self.forward(Arc::clone(own.view()), request, admitted);
@@ -105,7 +109,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     /// As those of [`put`](Self::put). [`Error::Refused`] if this node is no replica; nothing was
     /// done then.
     pub async fn put_forwarded(&self, request: Forwarded) -> Result<PutReply, Error> {
-        self.write_forwarded(request, Terms::default()).await
+        self.write_forwarded(request, WriteOptions::default()).await
     }
 
     /// As [`put_forwarded`](Self::put_forwarded), with the terms of the write.
@@ -115,7 +119,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     pub async fn write_forwarded(
         &self,
         request: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
     ) -> Result<PutReply, Error> {
         // The fence is checked before the request: if the views differ, this node could reject for
         // good what is valid, such as W after N has changed.
@@ -126,21 +130,22 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             return Err(Refusal::NotOwner.into());
         }
 
-        let admitted = own.admit(&request.put, terms)?;
+        let admitted = own.admit(&request.put, write_options)?;
         own.run_one(&request.put, admitted).await
     }
 
     /// Checks that the sender still waits for this attempt, as far as this node can know.
-    fn check_in_time(&self, time: &TimeLimits, terms: Terms) -> Result<(), Error> {
+    fn check_in_time(&self, time: &TimeLimits, write_options: WriteOptions) -> Result<(), Error> {
         let pauses = self.shared.pauses.as_ref().zip(time.period);
         let was_paused = pauses.is_some_and(|(pauses, period)| !pauses.is_current(period));
         if was_paused || Instant::now() >= time.begin_before {
             return Err(Error::TooLate);
         }
-        self.check_deadline(terms.deadline_ms)
+        self.check_deadline(write_options.deadline_ms)
     }
 
-    /// Checks the [deadline](Terms::deadline_ms) of a write, as the write does before it begins.
+    /// Checks the [deadline](WriteOptions::deadline_ms) of a write, as the write does before it
+    /// begins.
     ///
     /// # Errors
     /// [`Error::DeadlinePassed`].

@@ -6,8 +6,8 @@ use dynamokv_quorum::zones::ZoneQuorum;
 use dynamokv_storage::ObjectKey;
 
 use crate::{
-    Coordinator, GetRequest, HintSink, Membership, Options, PutRequest, ReplicaTransport, Terms,
-    View, replication,
+    Coordinator, GetRequest, HintSink, Membership, Options, PutRequest, ReplicaTransport, View,
+    WriteOptions, replication,
 };
 
 /// The quorums that keyspaces have by name. Each request looks them up, so that must be cheap.
@@ -64,13 +64,13 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 
     /// As [`write_options`](Self::write_options), for a write that may have been forwarded.
-    pub(crate) fn options_on_terms(
+    pub(crate) fn put_options(
         &self,
         request: &PutRequest,
-        terms: Terms,
+        write_options: WriteOptions,
     ) -> replication::Options {
         let mut options = self.write_options(&request.key, &request.options);
-        if terms.each_zone {
+        if write_options.each_zone {
             options.zone_quorum = Some(ZoneQuorum::EachZone);
         }
         options

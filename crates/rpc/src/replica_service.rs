@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dynamokv_coordinator::{
     Coordinator, Error, Fence, Forwarded, HintSink, Membership, PutReply, ReplicaAnswer,
-    ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite, Terms,
+    ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite, WriteOptions,
 };
 use dynamokv_gossip::{GossipHandle, Message};
 use dynamokv_handoff::repair::Repair;
@@ -80,8 +80,14 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> PeerService for ReplicaSer
         self.coordinator.replica().read(&read)
     }
 
-    async fn forward_write(&self, forwarded: Forwarded, terms: Terms) -> Result<PutReply, Error> {
-        self.coordinator.write_forwarded(forwarded, terms).await
+    async fn forward_write(
+        &self,
+        forwarded: Forwarded,
+        write_options: WriteOptions,
+    ) -> Result<PutReply, Error> {
+        self.coordinator
+            .write_forwarded(forwarded, write_options)
+            .await
     }
 
     fn answer(

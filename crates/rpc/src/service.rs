@@ -6,7 +6,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite,
-    Terms,
+    WriteOptions,
 };
 use dynamokv_gossip::Message;
 use futures_util::future::BoxFuture;
@@ -80,7 +80,7 @@ pub trait PeerService: Send + Sync + 'static {
     fn forward_write(
         &self,
         forwarded: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
     ) -> impl Future<Output = Result<PutReply, Error>> + Send;
 
     /// Answers a background call, with the response that its variant names.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dynamokv::antientropy::{ExchangeRequest, ExchangeResponse};
 use dynamokv::coordinator::{
     Error as PutError, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
-    ReplicaTransport, ReplicaWrite, Terms,
+    ReplicaTransport, ReplicaWrite, WriteOptions,
 };
 use dynamokv::gossip::{GossipTransport, Message, TransportError};
 use dynamokv::handoff::{CollectStep, Entry, repair};
@@ -218,7 +218,7 @@ impl ReplicaTransport for Wires {
         request: Forwarded,
         timeout: Duration,
     ) -> Result<Result<PutReply, PutError>, ReplicaError> {
-        self.forward_with(to, request, Terms::default(), timeout)
+        self.forward_with(to, request, WriteOptions::default(), timeout)
             .await
     }
 
@@ -226,7 +226,7 @@ impl ReplicaTransport for Wires {
         &self,
         to: NodeId,
         mut request: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
         timeout: Duration,
     ) -> Result<Result<PutReply, PutError>, ReplicaError> {
         last_writer::note_forward(&self.world, &request.put.key);
@@ -242,7 +242,7 @@ impl ReplicaTransport for Wires {
                 || applications::uses(&request.put.key),
             ..Request::new(format!("forward {}", request.put.key), bytes)
         };
-        let serve = serve!(request => forward_write(request, terms));
+        let serve = serve!(request => forward_write(request, write_options));
         self.ask(to, asked, timeout, serve).await
     }
 }

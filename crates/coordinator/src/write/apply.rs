@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::TimeLimits;
 use crate::idempotency::{self, FirstAttempt, WriteId};
 use crate::{
-    Coordinator, Error, HintSink, LocalRole, Membership, PutRequest, ReplicaTransport, Terms,
+    Coordinator, Error, HintSink, LocalRole, Membership, PutRequest, ReplicaTransport, WriteOptions,
 };
 
 /// A write that this node has stored.
@@ -37,21 +37,21 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     pub(super) fn apply_idempotently(
         &self,
         request: &PutRequest,
-        terms: Terms,
+        write_options: WriteOptions,
         role: LocalRole,
         time: &TimeLimits,
     ) -> Result<Applied, Error> {
         let mut order = WriteOrder::default();
-        order.last_writer = terms.last_writer;
-        order.place_of = terms.time;
+        order.last_writer = write_options.last_writer;
+        order.place_of = write_options.time;
         let Some(id) = idempotency::id_of(request) else {
-            return self.apply(request, terms, &order, role, time);
+            return self.apply(request, write_options, &order, role, time);
         };
 
         let content = idempotency::content_of(request);
         let window_s = self.shared.idempotency_window.as_secs();
         let mut attempt = Attempt::new(id.of_attempts(content), HybridTime(0), window_s);
-        attempt.is_retry = terms.repeated;
+        attempt.is_retry = write_options.repeated;
 
         // Repeat the first attempt if this node knows it.
         let recent = &self.shared.replica.objects().idempotency;
@@ -65,7 +65,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
         // Otherwise issue a dot, with a mark by which replicas recognize other attempts.
         order.attempt = Some(attempt);
-        let mut applied = self.apply(request, terms, &order, role, time)?;
+        let mut applied = self.apply(request, write_options, &order, role, time)?;
         applied.delta = applied.delta.of_write(id.0);
         recent.remember_own(id, &applied.delta, request, content, Instant::now());
 
@@ -141,7 +141,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     fn apply(
         &self,
         request: &PutRequest,
-        terms: Terms,
+        write_options: WriteOptions,
         order: &WriteOrder,
         role: LocalRole,
         time: &TimeLimits,
@@ -154,12 +154,15 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             time: timestamp(&self.shared.last_time, now_ms),
             body: request.value.clone(),
             content_type: request.content_type.clone(),
-            expires_ms: request.value.as_ref().and(terms.expires_ms.or(expires_ms)),
+            expires_ms: request
+                .value
+                .as_ref()
+                .and(write_options.expires_ms.or(expires_ms)),
         };
 
         // The store checks the time under the key's lock, since waiting for that may take long.
         let replica = &self.shared.replica;
-        let in_time = || self.check_in_time(time, terms);
+        let in_time = || self.check_in_time(time, write_options);
         let applied =
             replica.apply_ordered(&request.key, value, &request.context, order, role, in_time);
         let applied = applied.map_err(|error| match error {

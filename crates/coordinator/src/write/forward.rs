@@ -40,7 +40,7 @@ use super::own::OwnWrites;
 use super::{AdmittedWrite, TimeLimits};
 use crate::{
     Coordinator, Error, ErrorKind, Fence, Forwarded, HintSink, Membership, PutReply, PutRequest,
-    ReplicaError, ReplicaTransport, Retry, Terms, View,
+    ReplicaError, ReplicaTransport, Retry, View, WriteOptions,
 };
 
 /// An owner may be silent one millisecond longer for each so many bytes of the value.
@@ -65,12 +65,12 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             request.idempotency_key = Some(self.issue_idempotency_key());
         }
 
-        let options = self.options_on_terms(&request, admitted.terms);
-        admitted.terms.each_zone = options.zone_quorum == Some(ZoneQuorum::EachZone);
+        let options = self.put_options(&request, admitted.write_options);
+        admitted.write_options.each_zone = options.zone_quorum == Some(ZoneQuorum::EachZone);
 
         let is_local = options.zone_quorum == Some(ZoneQuorum::Local);
         let mut owners = self.other_live_owners(&view, request.key.token(), is_local);
-        match admitted.terms.coordinator.take() {
+        match admitted.write_options.coordinator.take() {
             Some(node) if node == view.me => owners.clear(),
             Some(node) => owners.make_contiguous().sort_by_key(|owner| *owner != node),
             None => {}
@@ -81,9 +81,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             request: &request,
             fence: view.fence,
             time: admitted.time,
-            terms: admitted.terms,
+            write_options: admitted.write_options,
             has_marks,
-            crosses_zones: self.crosses_zones(&view, &request, admitted.terms),
+            crosses_zones: self.crosses_zones(&view, &request, admitted.write_options),
             owners,
             with_space: view.read_ring().owners(request.key.token()).into(),
             permit: Some(admitted.permit),
@@ -96,7 +96,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
         // Wait until no open attempt can begin any more.
         let last_deadline = forwarding.open.iter().map(|open| open.give_up_at).max();
-        if let Some(deadline) = last_deadline.filter(|_| admitted.terms.last_writer) {
+        if let Some(deadline) = last_deadline.filter(|_| admitted.write_options.last_writer) {
             sleep_until(deadline).await;
         }
         verdict
@@ -118,10 +118,16 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 
     /// Returns whether a write needs another zone even if all owners are healthy.
-    fn crosses_zones(&self, view: &View, request: &PutRequest, terms: Terms) -> bool {
+    fn crosses_zones(
+        &self,
+        view: &View,
+        request: &PutRequest,
+        write_options: WriteOptions,
+    ) -> bool {
         view.write_sets(request.key.token()).iter().any(|owners| {
             let near = owners.iter().filter(|it| view.shares_zone(**it)).count();
-            near < owners.len() && (terms.each_zone || near < self.copies_needed(view, request))
+            near < owners.len()
+                && (write_options.each_zone || near < self.copies_needed(view, request))
         })
     }
 
@@ -140,7 +146,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         owner: NodeId,
         fence: Fence,
         request: &PutRequest,
-        terms: Terms,
+        write_options: WriteOptions,
         deadline: Instant,
     ) -> Verdict {
         let asked = Instant::now();
@@ -151,7 +157,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         };
 
         let transport = &self.shared.general.transport().0;
-        let answer = pin!(transport.forward_with(owner, forwarded, terms, timeout));
+        let answer = pin!(transport.forward_with(owner, forwarded, write_options, timeout));
 
         // This write waits on for a quiet owner, but later ones choose another.
         let quiet = pin!(self.until_quiet(owner, Wait::Relay, asked));
@@ -164,7 +170,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         // reads there, so a probe decides.
         let may_wait_for_others = || {
             let view = self.shared.membership.view();
-            view.shares_zone(owner) && self.crosses_zones(&view, request, terms)
+            view.shares_zone(owner) && self.crosses_zones(&view, request, write_options)
         };
         if matches!(answer, Err(ReplicaError::Lost(_))) && may_wait_for_others() {
             self.shared.membership.suspect(owner);
@@ -233,7 +239,7 @@ struct Forwarding<'a, M, T, H> {
     request: &'a PutRequest,
     fence: Fence,
     time: TimeLimits,
-    terms: Terms,
+    write_options: WriteOptions,
     has_marks: bool,
     /// Whether each attempt takes a round trip to another zone.
     crosses_zones: bool,
@@ -360,27 +366,31 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
             time,
             ..
         } = *self;
-        if let Err(error) = coordinator.check_in_time(&time, self.terms) {
+        if let Err(error) = coordinator.check_in_time(&time, self.write_options) {
             self.permit = None;
             self.answers.push(ready(Finished::here(Err(error))).boxed());
             return;
         }
 
         let patience = self.patience();
-        let mut terms = self.next_terms();
+        let mut write_options = self.next_write_options();
 
         // A hedge needs a deadline too. If the first attempt wins, its mark does not say that it
         // was repeated, so the key soon forgets it, and a late hedge would count as a new write.
         let is_hedge = self.has_marks && !self.open.is_empty();
-        if is_hedge || terms.last_writer || terms.deadline_ms.is_some() {
+        if is_hedge || write_options.last_writer || write_options.deadline_ms.is_some() {
             let now_ms = (coordinator.shared.wall_clock)();
-            let mut window_ms = terms.deadline_ms.unwrap_or(u64::MAX).saturating_sub(now_ms);
+            let mut window_ms = write_options
+                .deadline_ms
+                .unwrap_or(u64::MAX)
+                .saturating_sub(now_ms);
 
             // Marks disarm the late first attempt at a plain value, so it may take all its time.
-            if is_hedge || terms.last_writer || crdt::is_element(&request.key) {
+            if is_hedge || write_options.last_writer || crdt::is_element(&request.key) {
                 window_ms = window_ms.min(milliseconds(patience));
             }
-            terms.deadline_ms = Some(owners_clock_ms.unwrap_or(now_ms).saturating_add(window_ms));
+            write_options.deadline_ms =
+                Some(owners_clock_ms.unwrap_or(now_ms).saturating_add(window_ms));
         }
 
         let attempt = OwnerAttempt {
@@ -391,7 +401,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         self.open.push(attempt);
         self.next_at = Some(attempt.give_up_at);
 
-        let verdict = coordinator.ask_owner(owner, fence, request, terms, time.deadline);
+        let verdict = coordinator.ask_owner(owner, fence, request, write_options, time.deadline);
         let finished = verdict.map(move |verdict| Finished {
             attempt: Some(attempt),
             verdict,
@@ -407,17 +417,17 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         let admitted = AdmittedWrite {
             permit,
             time: self.time,
-            terms: self.next_terms(),
+            write_options: self.next_write_options(),
         };
 
         let verdict = OwnWrites::begin(self.coordinator, 1).run_one(self.request, admitted);
         self.answers.push(verdict.map(Finished::here).boxed());
     }
 
-    fn next_terms(&self) -> Terms {
-        let mut terms = self.terms;
-        terms.repeated |= self.has_marks && !self.open.is_empty();
-        terms
+    fn next_write_options(&self) -> WriteOptions {
+        let mut write_options = self.write_options;
+        write_options.repeated |= self.has_marks && !self.open.is_empty();
+        write_options
     }
 
     /// Returns for how long an owner may be silent before the next node is asked.

@@ -18,7 +18,7 @@ use crate::object::{Object, ObjectTransport};
 use crate::object_store::Objects;
 use crate::{
     Coordinator, Error, HintSink, LocalRole, Membership, PutReply, PutRequest, ReplicaTransport,
-    Terms, View,
+    View, WriteOptions,
 };
 
 pub(super) struct OwnWrites<'a, M, T, H: HintSink> {
@@ -57,11 +57,15 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
     }
 
     /// Checks a write, and admits it if the limit allows it.
-    pub(super) fn admit(&self, request: &PutRequest, terms: Terms) -> Result<AdmittedWrite, Error> {
+    pub(super) fn admit(
+        &self,
+        request: &PutRequest,
+        write_options: WriteOptions,
+    ) -> Result<AdmittedWrite, Error> {
         if !self.view().has_member(self.view().me) {
             return Err(Error::NotMember);
         }
-        if request.value.is_none() && request.context.is_empty() && !terms.last_writer {
+        if request.value.is_none() && request.context.is_empty() && !write_options.last_writer {
             return Err(Error::ContextRequired);
         }
 
@@ -77,7 +81,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         Ok(AdmittedWrite {
             permit,
             time,
-            terms,
+            write_options,
         })
     }
 
@@ -86,9 +90,9 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         &mut self,
         index: usize,
         request: &PutRequest,
-        terms: Terms,
+        write_options: WriteOptions,
     ) -> Result<Option<AdmittedWrite>, Error> {
-        let admitted = self.admit(request, terms)?;
+        let admitted = self.admit(request, write_options)?;
         let view = self.view();
         if !view.takes_writes(view.me, request.key.token()) {
             return Ok(Some(admitted));
@@ -101,7 +105,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
             Err(Error::Storage(
                 StorageError::DiskFull { .. } | StorageError::MemoryFull { .. },
             )) => {
-                let admitted = self.admit(request, terms)?;
+                let admitted = self.admit(request, write_options)?;
                 Ok(Some(AdmittedWrite { time, ..admitted }))
             }
             applied => applied.map(|()| None),
@@ -116,10 +120,11 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         admitted: AdmittedWrite,
     ) -> Result<(), Error> {
         let time = admitted.time;
-        let terms = admitted.terms;
+        let write_options = admitted.write_options;
 
         let apply = |role| {
-            let applied = (self.coordinator).apply_idempotently(request, terms, role, &time)?;
+            let applied =
+                (self.coordinator).apply_idempotently(request, write_options, role, &time)?;
             self.last = self.last.max(Some(applied.seq));
             if role != LocalRole::Owner {
                 self.role = role;
@@ -138,7 +143,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
         };
 
         let key = request.key.clone();
-        let options = self.coordinator.options_on_terms(request, terms);
+        let options = self.coordinator.put_options(request, write_options);
         let reserved = (time.deadline, admitted.permit);
         self.writes.apply(index, key, options, reserved, apply)
     }

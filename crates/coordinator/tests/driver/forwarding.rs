@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dynamokv_coordinator::{Config, Error, PutRequest, Terms};
+use dynamokv_coordinator::{Config, Error, PutRequest, WriteOptions};
 use dynamokv_ring::NodeId;
 use tokio::time::sleep;
 
@@ -29,11 +29,11 @@ fn blind(value: &str) -> PutRequest {
     put("k", value, &nothing_seen())
 }
 
-fn last_writer(deadline_ms: Option<u64>) -> Terms {
-    let mut terms = Terms::default();
-    terms.last_writer = true;
-    terms.deadline_ms = deadline_ms;
-    terms
+fn last_writer(deadline_ms: Option<u64>) -> WriteOptions {
+    let mut write_options = WriteOptions::default();
+    write_options.last_writer = true;
+    write_options.deadline_ms = deadline_ms;
+    write_options
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,7 +49,7 @@ async fn a_write_without_a_key_succeeds_under_all_faults_of_the_owners() {
 
     // A step of 5 still gives each owner each fault.
     for choice in (0..6_usize.pow(3)).step_by(by_tier(5, 1)) {
-        for terms in [Terms::default(), last_writer(None)] {
+        for write_options in [WriteOptions::default(), last_writer(None)] {
             let (cluster, ranking) = cluster(5);
             for (owner, digit) in ranking.iter().zip([1, 6, 36]) {
                 cluster.fault(*owner, faults.get(choice / digit % 6).copied());
@@ -57,7 +57,7 @@ async fn a_write_without_a_key_succeeds_under_all_faults_of_the_owners() {
 
             let written = cluster
                 .coordinator(ranking[4])
-                .write(blind("v"), terms)
+                .write(blind("v"), write_options)
                 .await;
             assert!(written.is_ok(), "{choice}: {written:?}");
         }
@@ -78,27 +78,27 @@ async fn silent_stand_ins_are_replaced_too() {
 #[tokio::test(start_paused = true)]
 async fn a_late_attempt_does_not_undo_the_next_write() {
     for fault in [Fault::Stalled, Fault::Reset] {
-        for terms in [Terms::default(), last_writer(None)] {
+        for write_options in [WriteOptions::default(), last_writer(None)] {
             let (cluster, ranking) = cluster(5);
             cluster.fault(ranking[0], Some(fault));
             let first = cluster
                 .coordinator(ranking[4])
-                .write(blind("1"), terms)
+                .write(blind("1"), write_options)
                 .await;
             let healthy = cluster.coordinator(ranking[1]);
             let second = put("k", "2", &first.unwrap().context);
-            healthy.write(second, terms).await.unwrap();
+            healthy.write(second, write_options).await.unwrap();
 
             sleep(Duration::from_millis(1)).await;
             cluster.fault(ranking[0], None);
-            let (to, late, late_terms) = cluster.net.forwarded.lock().remove(0);
+            let (to, late, late_write_options) = cluster.net.forwarded.lock().remove(0);
             let late = cluster
                 .coordinator(to)
-                .write_forwarded(late, late_terms)
+                .write_forwarded(late, late_write_options)
                 .await;
 
             assert_eq!(texts(&healthy.get(get("k")).await.unwrap().state), ["2"]);
-            assert_eq!(late.is_err(), terms.last_writer);
+            assert_eq!(late.is_err(), write_options.last_writer);
         }
     }
 }
@@ -133,7 +133,9 @@ async fn no_attempt_outlasts_the_deadline_of_the_caller() {
     assert!(matches!(unknown, Err(Error::Unknown { .. })), "{unknown:?}");
 
     let forwarded = cluster.net.forwarded.lock();
-    let deadlines = forwarded.iter().map(|(.., terms)| terms.deadline_ms);
+    let deadlines = forwarded
+        .iter()
+        .map(|(.., write_options)| write_options.deadline_ms);
     assert_eq!(deadlines.collect::<Vec<_>>(), [Some(1_050)]);
 }
 

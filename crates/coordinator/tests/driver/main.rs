@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::{
-    Config, Error, ErrorKind, Fence, Options, QuorumMode, ReplicaWrite, Terms,
+    Config, Error, ErrorKind, Fence, Options, QuorumMode, ReplicaWrite, WriteOptions,
 };
 use dynamokv_ring::{NodeId, PartitionRing, Placement};
 use dynamokv_storage::{Engine, Failing, Family, FaultEngine, FaultPoint, SyncMode};
@@ -206,7 +206,9 @@ async fn each_write_of_a_batch_is_applied_forwarded_or_refused_on_its_own() {
     let twice = names.iter().flat_map(|name| [name; 2]);
     let writes = twice.map(|name| put_once(name, name, "once"));
     let writes = [delete].into_iter().chain(writes);
-    let writes: Vec<_> = writes.map(|write| (write, Terms::default())).collect();
+    let writes: Vec<_> = writes
+        .map(|write| (write, WriteOptions::default()))
+        .collect();
     let mut replies: BTreeMap<_, _> = through.write_all(writes.into_iter()).collect().await;
     assert!(matches!(
         replies.remove(&0),
@@ -242,7 +244,7 @@ async fn a_sync_in_the_middle_of_a_batch_acknowledges_no_later_write() {
         assert!(store.run_pending_syncs() || name == "first");
         let mut write = put(name, "v", &nothing_seen());
         write.options.quorum = Some(1);
-        (write, Terms::default())
+        (write, WriteOptions::default())
     });
     let replies: BTreeMap<_, _> = through.write_all(writes).collect().await;
     assert!(matches!(replies[&1], Err(Error::Unknown { .. })));
@@ -259,7 +261,7 @@ async fn a_request_that_was_sent_too_late_is_not_held_against_its_peers() {
         let through = cluster.coordinator(NodeId(1));
         let mut write = put("k", "v", &nothing_seen());
         write.options.quorum = Some(1);
-        let replies = through.write_all([(write, Terms::default())].into_iter());
+        let replies = through.write_all([(write, WriteOptions::default())].into_iter());
         tokio::time::advance(stall).await;
         assert_eq!(replies.count().await, 1);
         assert_eq!(cluster.misses_reported(NodeId(1)), misses);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dynamokv_coordinator::{
     Config, Coordinator, Error, Fence, Forwarded, GetRequest, HintSink, Membership, Options,
     PauseDetector, PutReply, PutRequest, Replica, ReplicaAnswer, ReplicaError, ReplicaRead,
-    ReplicaTransport, ReplicaWrite, Terms, View,
+    ReplicaTransport, ReplicaWrite, View, WriteOptions,
 };
 use dynamokv_ring::{Member, NodeId, PartitionRing, Placement, Zone};
 use dynamokv_storage::{
@@ -91,7 +91,7 @@ pub struct Net {
     /// Number of copies sent in answers.
     copies_sent: AtomicUsize,
     /// All writes that were forwarded, whether they have arrived or not.
-    pub forwarded: Mutex<Vec<(NodeId, Forwarded, Terms)>>,
+    pub forwarded: Mutex<Vec<(NodeId, Forwarded, WriteOptions)>>,
     /// By how much the clocks of nodes are ahead.
     pub ahead_ms: Mutex<BTreeMap<NodeId, u64>>,
 }
@@ -154,7 +154,7 @@ impl ReplicaTransport for Net {
         request: Forwarded,
         timeout: Duration,
     ) -> Result<Result<PutReply, Error>, ReplicaError> {
-        self.forward_with(to, request, Terms::default(), timeout)
+        self.forward_with(to, request, WriteOptions::default(), timeout)
             .await
     }
 
@@ -162,13 +162,15 @@ impl ReplicaTransport for Net {
         &self,
         to: NodeId,
         request: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
         timeout: Duration,
     ) -> Result<Result<PutReply, Error>, ReplicaError> {
-        self.forwarded.lock().push((to, request.clone(), terms));
+        self.forwarded
+            .lock()
+            .push((to, request.clone(), write_options));
         self.reach(to, timeout).await?;
         let coordinator = self.coordinators.lock()[&to].clone();
-        Ok(coordinator.write_forwarded(request, terms).await)
+        Ok(coordinator.write_forwarded(request, write_options).await)
     }
 }
 

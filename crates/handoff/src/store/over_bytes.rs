@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_coordinator::{
     Coordinator, Error as PutError, Fence, Forwarded, PutReply, RemoteError, ReplicaAnswer,
-    ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite, Terms,
+    ReplicaError, ReplicaRead, ReplicaTransport, ReplicaWrite, WriteOptions,
 };
 use dynamokv_gossip::{GossipHandle, GossipTransport, Message, Refusal, TransportError};
 use dynamokv_ring::NodeId;
@@ -55,7 +55,7 @@ struct Envelope {
 enum Call {
     Write(ReplicaWrite),
     Read(ReplicaRead),
-    Forward(Box<Forwarded>, Terms),
+    Forward(Box<Forwarded>, WriteOptions),
     Repair(Fence, repair::Request),
     Gossip(Bytes),
 }
@@ -124,7 +124,7 @@ impl<B: ByteTransport> ReplicaTransport for OverBytes<B> {
         write: Forwarded,
         timeout: Duration,
     ) -> Sent<Result<PutReply, PutError>> {
-        self.forward_with(to, write, Terms::default(), timeout)
+        self.forward_with(to, write, WriteOptions::default(), timeout)
             .await
     }
 
@@ -132,14 +132,14 @@ impl<B: ByteTransport> ReplicaTransport for OverBytes<B> {
         &self,
         to: NodeId,
         mut write: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
         timeout: Duration,
     ) -> Sent<Result<PutReply, PutError>> {
         // The owner must give up in time for its verdict to arrive.
         write.put.options.timeout = Some(timeout - timeout / 10);
 
         let verdict: Result<_, RemoteError> = self
-            .send(to, Call::Forward(write.into(), terms), timeout)
+            .send(to, Call::Forward(write.into(), write_options), timeout)
             .await?;
         Ok(verdict.map_err(PutError::from))
     }
@@ -239,8 +239,11 @@ impl<B: ByteTransport> Responder<B> {
         match call {
             Call::Write(write) => encoded(replica.write(write).await),
             Call::Read(read) => encoded(replica.read(&read)),
-            Call::Forward(write, terms) => {
-                let verdict = self.coordinator.write_forwarded(*write, terms).await;
+            Call::Forward(write, write_options) => {
+                let verdict = self
+                    .coordinator
+                    .write_forwarded(*write, write_options)
+                    .await;
                 encoded(Ok(verdict.map_err(|error| RemoteError::new(me, error))))
             }
             Call::Repair(fence, request) => encoded(self.repair.answer(fence, request).await),

@@ -19,6 +19,9 @@ mod failures;
 mod files;
 mod guard;
 mod identity;
+#[cfg(feature = "authority")]
+#[doc(hidden)]
+pub mod issue_options;
 #[doc(hidden)]
 pub mod keep_alive;
 mod mode;
@@ -30,9 +33,6 @@ mod secret;
 mod server;
 #[cfg(feature = "authority")]
 mod settings;
-#[cfg(feature = "authority")]
-#[doc(hidden)]
-pub mod terms;
 mod token;
 mod tokens;
 mod verify;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynamokv_coordinator::{
-    Error as PutError, Forwarded, Options, PutReply, PutRequest, Refusal, Terms,
+    Error as PutError, Forwarded, Options, PutReply, PutRequest, Refusal, WriteOptions,
 };
 use dynamokv_ring::NodeId;
 use dynamokv_vclock::HybridTime;
@@ -18,12 +18,12 @@ use crate::{Error, Result, pb};
 
 impl From<Forwarded> for pb::ForwardPutRequest {
     fn from(forwarded: Forwarded) -> Self {
-        (forwarded, Terms::default()).into()
+        (forwarded, WriteOptions::default()).into()
     }
 }
 
-impl From<(Forwarded, Terms)> for pb::ForwardPutRequest {
-    fn from((forwarded, terms): (Forwarded, Terms)) -> Self {
+impl From<(Forwarded, WriteOptions)> for pb::ForwardPutRequest {
+    fn from((forwarded, write_options): (Forwarded, WriteOptions)) -> Self {
         let PutRequest {
             key,
             value,
@@ -49,24 +49,24 @@ impl From<(Forwarded, Terms)> for pb::ForwardPutRequest {
             ttl_ms: options
                 .ttl
                 .map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
-            last_writer: terms.last_writer,
-            time: terms.time.map(|time| time.0),
-            expires_ms: terms.expires_ms,
-            repeated: terms.repeated,
+            last_writer: write_options.last_writer,
+            time: write_options.time.map(|time| time.0),
+            expires_ms: write_options.expires_ms,
+            repeated: write_options.repeated,
         }
     }
 }
 
-impl TryFrom<pb::ForwardPutRequest> for (Forwarded, Terms) {
+impl TryFrom<pb::ForwardPutRequest> for (Forwarded, WriteOptions) {
     type Error = Error;
 
     fn try_from(message: pb::ForwardPutRequest) -> Result<Self> {
-        let mut terms = Terms::default();
-        terms.last_writer = message.last_writer;
-        terms.repeated = message.repeated;
-        terms.time = message.time.map(HybridTime);
-        terms.expires_ms = message.expires_ms;
-        Ok((message.try_into()?, terms))
+        let mut write_options = WriteOptions::default();
+        write_options.last_writer = message.last_writer;
+        write_options.repeated = message.repeated;
+        write_options.time = message.time.map(HybridTime);
+        write_options.expires_ms = message.expires_ms;
+        Ok((message.try_into()?, write_options))
     }
 }
 

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use dynamokv_coordinator::replication::batch;
 use dynamokv_coordinator::{
     Error as PutError, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
-    ReplicaTransport, ReplicaWrite, Terms,
+    ReplicaTransport, ReplicaWrite, WriteOptions,
 };
 use dynamokv_gossip::{GossipTransport, Message, Refusal, TransportError};
 use dynamokv_ring::NodeId;
@@ -400,7 +400,7 @@ impl ReplicaTransport for Peers {
         request: Forwarded,
         timeout: Duration,
     ) -> Result<Result<PutReply, PutError>, ReplicaError> {
-        self.forward_with(to, request, Terms::default(), timeout)
+        self.forward_with(to, request, WriteOptions::default(), timeout)
             .await
     }
 
@@ -408,18 +408,18 @@ impl ReplicaTransport for Peers {
         &self,
         to: NodeId,
         mut request: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
         timeout: Duration,
     ) -> Result<Result<PutReply, PutError>, ReplicaError> {
         // The peer's timeout is this one's, less the time that its response needs.
         request.put.options.timeout = Some(deadline::less_response_time(timeout));
-        let request = pb::ForwardPutRequest::from((request, terms));
+        let request = pb::ForwardPutRequest::from((request, write_options));
 
-        let needs_call = terms.deadline_ms.is_some() || terms.each_zone;
+        let needs_call = write_options.deadline_ms.is_some() || write_options.each_zone;
         let call = needs_call.then(|| pb::PeerCall {
             operation: Some(pb::peer_call::Operation::Forward(request.clone())),
-            deadline_ms: terms.deadline_ms,
-            each_zone: terms.each_zone,
+            deadline_ms: write_options.deadline_ms,
+            each_zone: write_options.each_zone,
         });
         let verdict = if let Some(call) = call
             && let Some(reply) = Box::pin(self.run(to, call, timeout)).await?

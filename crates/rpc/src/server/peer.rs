@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use dynamokv_antientropy::ExchangeResponse;
-use dynamokv_coordinator::{Fence, Forwarded, ReplicaError, Terms};
+use dynamokv_coordinator::{Fence, Forwarded, ReplicaError, WriteOptions};
 use dynamokv_gossip::{Error as GossipError, Message};
 use dynamokv_handoff::{Entry, Page, repair};
 use dynamokv_ring::NodeId;
@@ -114,12 +114,12 @@ impl<S: PeerService> pb::peer_server::Peer for Handler<S> {
         let Some(pb::peer_call::Operation::Forward(write)) = call.operation else {
             return Err(Status::unimplemented("operation: unknown to this node"));
         };
-        let write = <(Forwarded, Terms)>::try_from(write);
-        let (forwarded, mut terms) = write.map_err(|error| status::of_message(&error))?;
-        terms.deadline_ms = call.deadline_ms;
-        terms.each_zone = call.each_zone;
+        let write = <(Forwarded, WriteOptions)>::try_from(write);
+        let (forwarded, mut write_options) = write.map_err(|error| status::of_message(&error))?;
+        write_options.deadline_ms = call.deadline_ms;
+        write_options.each_zone = call.each_zone;
 
-        let verdict = self.service.forward_write(forwarded, terms).await;
+        let verdict = self.service.forward_write(forwarded, write_options).await;
         Ok(Response::new(forwarded_reply(verdict)))
     }
 }
@@ -176,8 +176,8 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         request: Request<pb::ForwardPutRequest>,
     ) -> Result<Response<pb::ForwardPutResponse>, Status> {
         stop_if_cancelled().await;
-        let (forwarded, terms) = self.read(request)?;
-        let outcome = forwarded_outcome(self.service.forward_write(forwarded, terms).await);
+        let (forwarded, write_options) = self.read(request)?;
+        let outcome = forwarded_outcome(self.service.forward_write(forwarded, write_options).await);
         Ok(Response::new(pb::ForwardPutResponse {
             outcome: Some(outcome),
         }))

@@ -330,9 +330,9 @@ impl PeerService for FakePeer {
     async fn forward_write(
         &self,
         forwarded: Forwarded,
-        terms: dynamokv_coordinator::Terms,
+        write_options: dynamokv_coordinator::WriteOptions,
     ) -> Result<PutReply, Error> {
-        match terms.deadline_ms {
+        match write_options.deadline_ms {
             Some(..=1_000) => Err(Error::DeadlinePassed { clock_ms: 1_000 }),
             _ => {
                 self.begin(Received::Forward(forwarded)).await;

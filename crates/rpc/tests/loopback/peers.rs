@@ -6,7 +6,7 @@ use std::time::Duration;
 use dynamokv_antientropy::{Difference, ExchangeRequest, ExchangeResponse as TreeAnswer};
 use dynamokv_coordinator::{
     Answer, AnswerKind, Error, ErrorKind, PutReply, Refusal, ReplicaAnswer, ReplicaError,
-    ReplicaState, ReplicaTransport, Terms,
+    ReplicaState, ReplicaTransport, WriteOptions,
 };
 use dynamokv_gossip::{
     Ack, Error as GossipError, FORMAT_VERSION, GossipTransport, Header, Message, TransportError,
@@ -360,11 +360,11 @@ async fn errors_of_forwarded_writes_keep_their_kind_and_node() {
 async fn a_forwarded_write_has_its_deadline_and_the_refusal_the_clock() {
     let (_, peers, _server) = start(FakePeer::default()).await;
     for (deadline_ms, is_late) in [(0, true), (1_000, true), (1_001, false)] {
-        let mut terms = Terms::default();
-        terms.deadline_ms = Some(deadline_ms);
+        let mut write_options = WriteOptions::default();
+        write_options.deadline_ms = Some(deadline_ms);
 
         let verdict = peers
-            .forward_with(NODE, forwarded("k"), terms, TIMEOUT)
+            .forward_with(NODE, forwarded("k"), write_options, TIMEOUT)
             .await
             .unwrap();
         let is_refused = matches!(verdict, Err(Error::DeadlinePassed { clock_ms: 1_000 }));

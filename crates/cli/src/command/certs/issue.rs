@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use dynamokv_api::command;
-use dynamokv_security::terms::Terms;
+use dynamokv_security::issue_options::IssueOptions;
 use dynamokv_security::{Authority, CertificateInfo, Grant, Identity, Issued, Lifetime, Role};
 use serde::Serialize;
 
@@ -35,20 +35,20 @@ pub(super) fn create(args: &CreateArgs) -> Result<Certificates> {
 
 pub(super) fn node(args: &NodeCertsArgs) -> Result<Certificates> {
     let directory = &args.directory.path;
-    let terms_of = |name: &String| {
+    let issue_options_of = |name: &String| {
         let grant = Grant::new(Role::Node, None, b"").map_err(failed)?;
         let identity = Identity::new(name, vec![grant]).map_err(wrong)?;
         let mut hosts = server_hosts(directory, name, &args.hosts);
         if !hosts.contains(name) {
             hosts.insert(0, name.clone());
         }
-        Ok(Terms {
+        Ok(IssueOptions {
             identity,
             hosts,
             valid_for: args.expires,
         })
     };
-    issue(directory, args.names.iter().map(terms_of))
+    issue(directory, args.names.iter().map(issue_options_of))
 }
 
 pub(super) fn client(args: &ClientCertArgs) -> Result<Certificates> {
@@ -63,12 +63,12 @@ pub(super) fn client(args: &ClientCertArgs) -> Result<Certificates> {
         let reason = "--host: only a certificate with the role `gateway` has hosts";
         Err(Error::Usage(reason.to_owned()))
     };
-    let terms = hosts.map(|hosts| Terms {
+    let issue_options = hosts.map(|hosts| IssueOptions {
         identity,
         hosts,
         valid_for: args.expires,
     });
-    issue(directory, [terms])
+    issue(directory, [issue_options])
 }
 
 pub(super) fn renew(args: &RenewArgs) -> Result<Certificates> {
@@ -77,9 +77,9 @@ pub(super) fn renew(args: &RenewArgs) -> Result<Certificates> {
         Error::Failed(message).with_hint("name a node or client that `dynamokv certs list` shows")
     };
 
-    let terms_of = |name: &String| {
+    let issue_options_of = |name: &String| {
         let path = path_of(directory, name);
-        let old = Terms::read(&path).map_err(|error| refused(error.to_string()))?;
+        let old = IssueOptions::read(&path).map_err(|error| refused(error.to_string()))?;
 
         // The new files get the holder's name, so they would replace another certificate.
         let holder = old.identity.name();
@@ -89,17 +89,17 @@ pub(super) fn renew(args: &RenewArgs) -> Result<Certificates> {
                 path.display()
             )));
         }
-        Ok(Terms {
+        Ok(IssueOptions {
             valid_for: args.expires.unwrap_or(old.valid_for),
             ..old
         })
     };
-    issue(directory, args.names.iter().map(terms_of))
+    issue(directory, args.names.iter().map(issue_options_of))
 }
 
 /// Returns the hosts of a node or gateway: those that are given, or else those that it has.
 fn server_hosts(directory: &Path, name: &str, given: &[String]) -> Vec<String> {
-    match Terms::read(&path_of(directory, name)) {
+    match IssueOptions::read(&path_of(directory, name)) {
         Ok(old) if given.is_empty() => old.hosts,
         _ => [&LOCAL.map(str::to_owned), given].concat(),
     }
@@ -107,15 +107,15 @@ fn server_hosts(directory: &Path, name: &str, given: &[String]) -> Vec<String> {
 
 /// A certificate that may be issued, and what it replaces.
 struct Checked {
-    old: Option<Terms>,
+    old: Option<IssueOptions>,
     access: Vec<Access>,
-    new: Terms,
+    new: IssueOptions,
 }
 
 /// Issues certificates, unless one of them is refused.
 fn issue(
     directory: &Path,
-    wanted: impl IntoIterator<Item = Result<Terms>>,
+    wanted: impl IntoIterator<Item = Result<IssueOptions>>,
 ) -> Result<Certificates> {
     let authority = Authority::open(directory).map_err(no_authority)?;
     let mut checked = Vec::new();
@@ -156,7 +156,7 @@ fn issue(
 }
 
 /// Returns the certificate that a new one renews. Refuses to replace that of another kind of party.
-fn replaced(directory: &Path, new: &Identity) -> Result<Option<Terms>> {
+fn replaced(directory: &Path, new: &Identity) -> Result<Option<IssueOptions>> {
     let kind = |identity: &Identity| match identity {
         _ if identity.has(Role::Node) => "node",
         _ if identity.has(Role::Gateway) => "gateway",
@@ -164,7 +164,7 @@ fn replaced(directory: &Path, new: &Identity) -> Result<Option<Terms>> {
     };
 
     let path = path_of(directory, new.name());
-    let old = Terms::read(&path).ok();
+    let old = IssueOptions::read(&path).ok();
     match old.as_ref().map(|old| kind(&old.identity)) {
         Some(old) if old != kind(new) => {
             let message = format!("{} is the certificate of a {old}", path.display());
@@ -174,7 +174,7 @@ fn replaced(directory: &Path, new: &Identity) -> Result<Option<Terms>> {
     }
 }
 
-fn warn_of_changes(old: &Terms, new: &Terms) {
+fn warn_of_changes(old: &IssueOptions, new: &IssueOptions) {
     let name = new.identity.name();
     for host in old.hosts.iter().filter(|host| !new.hosts.contains(host)) {
         note(&format!(
@@ -192,7 +192,7 @@ fn warn_of_changes(old: &Terms, new: &Terms) {
     }
 }
 
-fn warn_if_authority_expires_first(directory: &Path, new: &Terms) {
+fn warn_if_authority_expires_first(directory: &Path, new: &IssueOptions) {
     let Ok(authority) = CertificateInfo::read(&path_of(directory, "ca")) else {
         return;
     };

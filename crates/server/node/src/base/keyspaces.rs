@@ -11,7 +11,7 @@ use dynamokv_api::KeyspaceSettings;
 use dynamokv_api::databases::database_number;
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_coordinator::zone_quorums::ZoneQuorums;
-use dynamokv_coordinator::{Error, PutRequest, Terms};
+use dynamokv_coordinator::{Error, PutRequest, WriteOptions};
 use dynamokv_storage::{DEFAULT_KEYSPACE, Error as StorageError, Keyspace, State, keep_last_write};
 use dynamokv_vclock::CausalContext;
 use foldhash::fast::FixedState;
@@ -331,11 +331,11 @@ pub(crate) fn resolve(settings: &KeyspaceSettings, state: State) -> State {
 
 /// Returns the terms of a delete that takes the place of the values that `context` covers. Where
 /// the last writer wins, its tombstone then hides no value that these did not hide.
-pub(crate) fn in_place(state: &State, context: &CausalContext) -> Terms {
-    let mut terms = Terms::default();
+pub(crate) fn in_place(state: &State, context: &CausalContext) -> WriteOptions {
+    let mut write_options = WriteOptions::default();
     if state.context().cut().is_some() {
         let gone = state.values().filter(|(dot, _)| context.covers(dot));
-        terms.time = gone.map(|(_, value)| value.time).max();
+        write_options.time = gone.map(|(_, value)| value.time).max();
     }
-    terms
+    write_options
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dynamokv_api::{Caller, Outcomes, Request, Store};
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaWrite,
-    Terms,
+    WriteOptions,
 };
 use dynamokv_gossip::Message;
 use dynamokv_rpc::{Envelope, KvFrontEnd, PeerRequest, PeerResponse, PeerService, WrongNode};
@@ -69,7 +69,7 @@ impl PeerService for Service {
         fn internal_put_all(writes: Vec<ReplicaWrite>) -> Vec<Result<(), ReplicaError>>;
         fn internal_get(read: ReplicaRead) -> Result<ReplicaAnswer, ReplicaError>;
         fn ask_acceptor(fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError>;
-        fn forward_write(forwarded: Forwarded, terms: Terms) -> Result<PutReply, Error>;
+        fn forward_write(forwarded: Forwarded, write_options: WriteOptions) -> Result<PutReply, Error>;
         fn push_gossip(message: Message) -> Result<Option<Message>, dynamokv_gossip::Error>;
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dynamokv_api::{ErrorKind, Failure, KeyspaceSettings, Reason, Ticket};
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, PutRequest, QuorumMode,
-    Terms,
+    WriteOptions,
 };
 use dynamokv_storage::{State, lives_until, visible_values};
 use dynamokv_vclock::{CausalContext, HybridTime};
@@ -34,12 +34,12 @@ pub(super) async fn object(
     keyspace: &KeyspaceSettings,
     mut request: PutRequest,
     kind: WriteKind,
-    mut terms: Terms,
+    mut write_options: WriteOptions,
     r: Option<usize>,
 ) -> Result<Amended, Error> {
-    if kind == WriteKind::Replace && terms.last_writer {
+    if kind == WriteKind::Replace && write_options.last_writer {
         core.prefetch_for(&mut request).await?;
-        return core.write(request, terms).await.map(in_full);
+        return core.write(request, write_options).await.map(in_full);
     }
 
     let time = TimeLeft::of(core, &request.options);
@@ -52,7 +52,7 @@ pub(super) async fn object(
         })?,
     };
     if kind == WriteKind::Replace {
-        return replace(core, keyspace, read, request, terms, &time).await;
+        return replace(core, keyspace, read, request, write_options, &time).await;
     }
 
     if kind == WriteKind::Touch && keyspace.ttl_max_s.is_some() {
@@ -62,20 +62,20 @@ pub(super) async fn object(
     // After a degraded read, these writes could bring back an old value or an old ttl.
     let found = ordinary::read_visible(core, keyspace, read, Degrade::Never).await;
     let found = found.map_err(lost::refusal)?;
-    if kind.replaces_all() || terms.last_writer {
+    if kind.replaces_all() || write_options.last_writer {
         request.context.merge(found.state.context());
     }
 
     let reply = match kind {
         WriteKind::KeepTtl { creates, .. } => {
             if lives_until(&found.state) == 0 {
-                other_data::check_write(core, keyspace, &request, terms).await?;
+                other_data::check_write(core, keyspace, &request, write_options).await?;
             }
-            keep_ttl(&found, creates, &mut request, &mut terms)?;
+            keep_ttl(&found, creates, &mut request, &mut write_options)?;
             request.options = time.limit(request.options)?;
-            core.write(request, terms).await
+            core.write(request, write_options).await
         }
-        WriteKind::Touch => touch(core, found, request, terms, &time).await,
+        WriteKind::Touch => touch(core, found, request, write_options, &time).await,
         _ => Err(Error::NeedsLinearizable {
             field: kind.field(),
         }),
@@ -111,7 +111,7 @@ async fn replace(
     keyspace: &KeyspaceSettings,
     mut read: GetRequest,
     mut request: PutRequest,
-    terms: Terms,
+    write_options: WriteOptions,
     time: &TimeLeft<'_>,
 ) -> Result<Amended, Error> {
     // The worst result of a put that has not seen a value is a sibling.
@@ -125,7 +125,9 @@ async fn replace(
 
     let options = read.options;
     let is_degraded = match ordinary::read(core, keyspace, read, degrade).await {
-        Ok(found) if found.is_degraded() && deletes_nothing(&request, terms, &found.state) => {
+        Ok(found)
+            if found.is_degraded() && deletes_nothing(&request, write_options, &found.state) =>
+        {
             let key = request.key;
             let read = GetRequest { key, options };
             return Err(Error::Unreadable {
@@ -136,7 +138,7 @@ async fn replace(
         Ok(found) => {
             request.context.merge(found.state.context());
             if !found.is_degraded() && !other_data::has_value(core, &found.state) {
-                other_data::check_write(core, keyspace, &request, terms).await?;
+                other_data::check_write(core, keyspace, &request, write_options).await?;
             }
 
             if request.value.is_none() && request.context.is_empty() {
@@ -144,7 +146,7 @@ async fn replace(
                     .idempotency_key
                     .as_deref()
                     .is_some_and(Ticket::is_named);
-                if !terms.repeated && !is_named {
+                if !write_options.repeated && !is_named {
                     return Ok(in_full(unwritten(&found)));
                 }
                 // Without the mark of this request, its other attempt would delete the next value.
@@ -162,15 +164,15 @@ async fn replace(
     };
 
     request.options = time.limit(request.options)?;
-    let reply = core.write(request, terms).await?;
+    let reply = core.write(request, write_options).await?;
     Ok(Amended { reply, is_degraded })
 }
 
 /// Returns whether a write is a delete that knows of no value. A repeat may find the tombstone of
 /// its first attempt instead.
-fn deletes_nothing(request: &PutRequest, terms: Terms, found: &State) -> bool {
+fn deletes_nothing(request: &PutRequest, write_options: WriteOptions, found: &State) -> bool {
     let mut values = found.values();
-    let has_found = values.any(|(_, value)| terms.repeated || !value.is_tombstone());
+    let has_found = values.any(|(_, value)| write_options.repeated || !value.is_tombstone());
     request.value.is_none() && request.context.is_empty() && !has_found
 }
 
@@ -180,15 +182,15 @@ fn keep_ttl(
     found: &GetReply,
     creates: bool,
     request: &mut PutRequest,
-    terms: &mut Terms,
+    write_options: &mut WriteOptions,
 ) -> Result<(), Error> {
     let live = || {
         let values = found.state.values().map(|(_, value)| value);
         values.filter(|value| !value.is_tombstone())
     };
-    if terms.last_writer {
+    if write_options.last_writer {
         let last = live().map(|value| value.time).max();
-        terms.time = last.map(|time| HybridTime(time.0.saturating_add(2)));
+        write_options.time = last.map(|time| HybridTime(time.0.saturating_add(2)));
     }
     match live()
         .map(|value| value.expires_ms.unwrap_or(u64::MAX))
@@ -197,7 +199,7 @@ fn keep_ttl(
         None if creates => {}
         None => return Err(Error::NotFound),
         Some(u64::MAX) => request.options.ttl = Some(Duration::ZERO),
-        expires_ms => terms.expires_ms = expires_ms,
+        expires_ms => write_options.expires_ms = expires_ms,
     }
     Ok(())
 }
@@ -208,17 +210,17 @@ async fn touch(
     core: &DataPath,
     found: GetReply,
     mut request: PutRequest,
-    mut terms: Terms,
+    mut write_options: WriteOptions,
     time: &TimeLeft<'_>,
 ) -> Result<PutReply, Error> {
     let value = visible_values(&found.state).pop().ok_or(Error::NotFound)?;
-    terms.time = Some(value.time);
+    write_options.time = Some(value.time);
     request.value = value.body.clone();
     request.content_type = value.content_type.clone();
     request.options = time.limit(request.options)?;
 
     // A repeat does not renew a value that was written after the first attempt.
-    match core.write(request, terms).await {
+    match core.write(request, write_options).await {
         Err(error) if Failure::from(&error).reason == Reason::IdempotencyKeyReused => {
             Ok(unwritten(&found))
         }

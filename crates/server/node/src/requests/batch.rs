@@ -9,7 +9,7 @@ use dynamokv_api::{
     Caller, Creation, KeyspaceSettings, Outcome, Outcomes, Probe, Request, concurrently,
 };
 use dynamokv_coordinator::replication::batch::{Progress, complete};
-use dynamokv_coordinator::{Error, GetRequest, Membership, PutRequest, Terms, View};
+use dynamokv_coordinator::{Error, GetRequest, Membership, PutRequest, View, WriteOptions};
 use dynamokv_redis::inquiry::Inquiry;
 use dynamokv_storage::ObjectKey;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::crdt::string_reads;
 use super::gate::Admitted;
 use super::group::RequestGroup;
-use super::ordinary::terms;
+use super::ordinary::write_options;
 use super::{Arrival, Gate, programs};
 use crate::objects::{Call, ProgramCall, Reply, Responder, parse};
 
@@ -84,7 +84,7 @@ struct Dispatcher<'a> {
     is_starting: bool,
     view: Arc<View>,
     gets: RequestGroup<GetRequest>,
-    puts: RequestGroup<(PutRequest, Terms)>,
+    puts: RequestGroup<(PutRequest, WriteOptions)>,
     string_reads: Vec<StringRead>,
     others: Vec<Progress<'a, (usize, Outcome)>>,
 }
@@ -174,8 +174,8 @@ impl<'a> Dispatcher<'a> {
         let alone = match admitted.call {
             Call::Get(get) if is_plain => return self.gets.push(get, (pending, keyspace), further),
             Call::Write(write) if is_plain => {
-                let terms = terms(&keyspace, write.repeated, write.deadline_ms);
-                let put = (write.request, terms);
+                let write_options = write_options(&keyspace, write.repeated, write.deadline_ms);
+                let put = (write.request, write_options);
                 return self.puts.push(put, (pending, keyspace), further);
             }
             Call::Program(program) if programs::is_string_read(core, &keyspace, &program) => {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_coordinator::{
-    Error, Membership, Options, PauseDetector, PutReply, PutRequest, Replica, ReplicaError, Terms,
-    View,
+    Error, Membership, Options, PauseDetector, PutReply, PutRequest, Replica, ReplicaError, View,
+    WriteOptions,
 };
 use dynamokv_handoff::repair::Hints;
 use dynamokv_storage::{ItemRange, ObjectKey, RecordKind, ScannedRecord};
@@ -71,9 +71,13 @@ impl DataPath {
     }
 
     /// Coordinates a write once it is [admitted](Self::admit_write).
-    pub(super) async fn write(&self, mut put: PutRequest, terms: Terms) -> Result<PutReply, Error> {
+    pub(super) async fn write(
+        &self,
+        mut put: PutRequest,
+        write_options: WriteOptions,
+    ) -> Result<PutReply, Error> {
         self.admit_write(&mut put.options).await?;
-        self.coordinator.write(put, terms).await
+        self.coordinator.write(put, write_options).await
     }
 
     /// Looks for a live item of a key in a range of this node's copy. Returns `None` if the node is

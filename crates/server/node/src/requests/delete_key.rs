@@ -70,8 +70,8 @@ pub(super) async fn value_only(
     let key = call.request.key.clone();
     let is_blind = write::is_blind(keyspace, &call.kind);
     if keyspace.last_writer && call.request.context.is_empty() {
-        let terms = ordinary::terms(keyspace, call.repeated, call.deadline_ms);
-        other_data::check_write(core, keyspace, &call.request, terms).await?;
+        let write_options = ordinary::write_options(keyspace, call.repeated, call.deadline_ms);
+        other_data::check_write(core, keyspace, &call.request, write_options).await?;
     }
 
     let options = Options {

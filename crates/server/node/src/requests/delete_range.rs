@@ -122,8 +122,8 @@ impl Deletion<'_> {
                 idempotency_key: None,
                 options,
             };
-            let terms = keyspaces::in_place(state, &request.context);
-            (request, terms)
+            let write_options = keyspaces::in_place(state, &request.context);
+            (request, write_options)
         });
 
         let mut outcomes = vec![Err(Error::Interrupted); items.len()];

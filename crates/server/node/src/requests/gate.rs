@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::command;
 use dynamokv_api::{Deleted, ErrorKind, Failure, KeyspaceSettings, Reason};
-use dynamokv_coordinator::{Degrade, Error, PutRequest, Terms, View};
+use dynamokv_coordinator::{Degrade, Error, PutRequest, View, WriteOptions};
 use dynamokv_redis::inquiry::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
 use dynamokv_storage::{Error as StorageError, Keyspace, ObjectKey, State};
 use dynamokv_vclock::CausalContext;
 
 use super::items::{self, Filling, OnLoss, Scope};
-use super::ordinary::{self, complete, read_visible, terms};
+use super::ordinary::{self, complete, read_visible, write_options};
 use super::write::{is_blind, write};
 use super::{Gate, crdt, delete_key, delete_range, keys, other_data, programs, room, typed_keys};
 use crate::base::keyspaces;
@@ -329,7 +329,7 @@ impl Admitted<'_> {
     pub(super) async fn into_write(
         self,
         context: CausalContext,
-    ) -> Result<(PutRequest, Terms), Error> {
+    ) -> Result<(PutRequest, WriteOptions), Error> {
         let core = self.core;
         let keyspace = &self.keyspace;
         let Call::Write(WriteCall {
@@ -344,7 +344,7 @@ impl Admitted<'_> {
             let read = |read| ordinary::read(core, keyspace, read, Degrade::Never);
             Box::pin(room::check(core, keyspace, &mut write, true, read)).await?;
         }
-        Ok((write, terms(keyspace, false, None)))
+        Ok((write, write_options(keyspace, false, None)))
     }
 
     /// Reads or writes in the way of the keyspace. Each way begins with a permit of the

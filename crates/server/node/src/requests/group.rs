@@ -8,7 +8,7 @@ use std::time::Duration;
 use dynamokv_api::{KeyspaceSettings, Outcomes};
 use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{
-    Degrade, Error, GetReply, GetRequest, Membership, PutReply, PutRequest, Terms,
+    Degrade, Error, GetReply, GetRequest, Membership, PutReply, PutRequest, WriteOptions,
 };
 use dynamokv_storage::{ObjectKey, RecordKind};
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -119,7 +119,7 @@ impl<R: Batched> RequestGroup<R> {
     }
 }
 
-impl RequestGroup<(PutRequest, Terms)> {
+impl RequestGroup<(PutRequest, WriteOptions)> {
     fn longest_timeout(&self, core: &DataPath) -> Option<Duration> {
         let puts = self.requests.iter();
         puts.map(|(put, _)| core.timeout(&put.options)).max()
@@ -140,8 +140,9 @@ impl RequestGroup<(PutRequest, Terms)> {
     async fn check_and_write(self, gate: &Gate) -> Outcomes<'_> {
         let core = gate.core.as_ref();
         let time = TimeLeft::of(core, &Default::default());
-        let is_suspect = |(put, terms): &(PutRequest, Terms)| {
-            other_data::is_blind_put(put, *terms) && other_data::has_own_element(core, &put.key)
+        let is_suspect = |(put, write_options): &(PutRequest, WriteOptions)| {
+            other_data::is_blind_put(put, *write_options)
+                && other_data::has_own_element(core, &put.key)
         };
         let search = async { Vec::from_iter(self.requests.iter().map(is_suspect)) };
         let suspects = core.blocking.run(search).await;
@@ -152,8 +153,9 @@ impl RequestGroup<(PutRequest, Terms)> {
             match write.charge(core, &time) {
                 Err(error) => others.push(Progress::Done(pending.close(gate, Err(error)))),
                 Ok(()) if is_suspect => {
-                    let (put, terms) = write;
-                    let checked = async move { write_plain(core, &keyspace, put, terms).await };
+                    let (put, write_options) = write;
+                    let checked =
+                        async move { write_plain(core, &keyspace, put, write_options).await };
                     others.push(pending.alone(gate, checked));
                 }
                 Ok(()) => batch.push(write, (pending, keyspace), 0),
@@ -197,7 +199,7 @@ impl Batched for GetRequest {
     }
 }
 
-impl Batched for (PutRequest, Terms) {
+impl Batched for (PutRequest, WriteOptions) {
     fn key(&self) -> &ObjectKey {
         &self.0.key
     }
@@ -219,7 +221,7 @@ impl Batched for (PutRequest, Terms) {
             return started.flatten_stream().boxed();
         }
 
-        let is_blind = |(put, terms): &Self| other_data::is_blind_put(put, *terms);
+        let is_blind = |(put, write_options): &Self| other_data::is_blind_put(put, *write_options);
         match group.requests.iter().any(is_blind) {
             true => group.check_and_write(gate).flatten_stream().boxed(),
             false => group.write(gate),

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{
-    Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, Terms,
+    Degrade, Error, GetReply, GetRequest, Membership, Options, PutReply, QuorumMode, WriteOptions,
 };
 use dynamokv_storage::planted;
 
@@ -13,19 +13,19 @@ use crate::base::{keyspaces, lost};
 use crate::repair::expiry;
 
 /// Returns the terms of a client's write in a keyspace that is not linearizable.
-pub(super) fn terms(
+pub(super) fn write_options(
     keyspace: &KeyspaceSettings,
     repeated: bool,
     deadline_ms: Option<u64>,
-) -> Terms {
-    let mut terms = Terms::default();
-    terms.last_writer = keyspace.last_writer;
-    terms.repeated = repeated;
+) -> WriteOptions {
+    let mut write_options = WriteOptions::default();
+    write_options.last_writer = keyspace.last_writer;
+    write_options.repeated = repeated;
     // A sender that does not know the clock sends 0. It must learn the clock where the last writer
     // wins, since no mark disarms its late attempts there.
     let is_heeded = |ms: &u64| keyspace.last_writer || *ms > 0 && !planted::is("late-put-accepted");
-    terms.deadline_ms = deadline_ms.filter(is_heeded);
-    terms
+    write_options.deadline_ms = deadline_ms.filter(is_heeded);
+    write_options
 }
 
 /// Returns the state of an ordinary key as a client gets it.

@@ -6,7 +6,7 @@
 use dynamokv_api::crdt::Kind;
 use dynamokv_api::{DataType, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{
-    Degrade, Error, GetReply, GetRequest, Membership, Options, PutRequest, Terms,
+    Degrade, Error, GetReply, GetRequest, Membership, Options, PutRequest, WriteOptions,
 };
 use dynamokv_storage::{ItemRange, ObjectKey, State, lives_until};
 
@@ -66,16 +66,18 @@ pub(crate) async fn check_write(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
     write: &PutRequest,
-    terms: Terms,
+    write_options: WriteOptions,
 ) -> Result<(), Error> {
     let obstacle = match write.value {
         _ if write.key.sort().is_some() => return Ok(()),
         // The first attempt may have deleted the value.
-        None if terms.repeated => return Ok(()),
+        None if write_options.repeated => return Ok(()),
         None => Obstacle::CrdtOrItems,
         Some(_) if !keyspace.keeps_siblings() => return Ok(()),
         // The owner that gets the put checks it without a further message.
-        Some(_) if is_blind_put(write, terms) && !is_owner(core, &write.key) => return Ok(()),
+        Some(_) if is_blind_put(write, write_options) && !is_owner(core, &write.key) => {
+            return Ok(());
+        }
         Some(_) => Obstacle::Crdt,
     };
     check(core, keyspace, &write.key, obstacle, &write.options).await
@@ -96,11 +98,11 @@ pub(super) async fn check_sparing_delete(
 
 /// Returns whether a write adds a sibling to a key of which its writer has seen nothing.
 #[inline]
-pub(crate) fn is_blind_put(write: &PutRequest, terms: Terms) -> bool {
+pub(crate) fn is_blind_put(write: &PutRequest, write_options: WriteOptions) -> bool {
     write.context.is_empty()
         && write.value.is_some()
         && write.key.sort().is_none()
-        && !terms.last_writer
+        && !write_options.last_writer
 }
 
 /// Returns whether this node's copy of a key has an element. It may wait for the disk.

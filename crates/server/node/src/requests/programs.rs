@@ -197,7 +197,7 @@ async fn by_last_writer(
     let attempt = run.write.as_ref();
     let repeated = attempt.is_some_and(|it| it.repeated);
     let deadline_ms = attempt.and_then(|it| it.deadline_ms);
-    let mut terms = ordinary::terms(keyspace, repeated, deadline_ms);
+    let mut write_options = ordinary::write_options(keyspace, repeated, deadline_ms);
 
     let expiry = expiry.map(|expiry| match expiry {
         Expiry::Keep => end_ms.map_or(Expiry::Never, Expiry::At),
@@ -206,7 +206,7 @@ async fn by_last_writer(
     let ttl_ms = match expiry.map(|expiry| runner.ttl(expiry)).transpose()? {
         Some(Ttl::Millis(ms)) => Some(ms),
         Some(Ttl::Until(end_ms)) => {
-            terms.expires_ms = Some(end_ms);
+            write_options.expires_ms = Some(end_ms);
             Some(end_ms.saturating_sub(core.clock.now_ms()).max(1))
         }
         other => other.map(|_| 0),
@@ -232,7 +232,7 @@ async fn by_last_writer(
         room::check(core, keyspace, &mut write, true, read).await?;
     }
 
-    let answer = match amend::object(core, keyspace, write, kind, terms, None).await {
+    let answer = match amend::object(core, keyspace, write, kind, write_options, None).await {
         // The value has gone since the read.
         Err(Error::NotFound) => run_on(None).await?.0,
         written => written.map(|_| answer)?,

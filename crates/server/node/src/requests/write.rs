@@ -1,10 +1,10 @@
 //! Writes one key outside a batch.
 
 use dynamokv_api::KeyspaceSettings;
-use dynamokv_coordinator::{Degrade, Error, PutRequest, Terms};
+use dynamokv_coordinator::{Degrade, Error, PutRequest, WriteOptions};
 
 use super::data_path::DataPath;
-use super::ordinary::{self, terms, visible_after_write};
+use super::ordinary::{self, visible_after_write, write_options};
 use super::time_left::TimeLeft;
 use super::{amend, other_data, room};
 use crate::objects::{Reply, WriteCall, WriteKind};
@@ -38,12 +38,12 @@ pub(super) async fn write(
         return Box::pin(registers::requests::put(&core.registers, call)).await;
     }
 
-    let terms = terms(keyspace, call.repeated, call.deadline_ms);
+    let write_options = write_options(keyspace, call.repeated, call.deadline_ms);
     if call.kind == WriteKind::Plain {
-        return write_plain(core, keyspace, call.request, terms).await;
+        return write_plain(core, keyspace, call.request, write_options).await;
     }
 
-    let amended = amend::object(core, keyspace, call.request, call.kind, terms, r);
+    let amended = amend::object(core, keyspace, call.request, call.kind, write_options, r);
     let amended = Box::pin(amended).await?;
     let reply = visible_after_write(core, keyspace, amended.reply);
     Ok(Reply::Put(reply).degraded_if(amended.is_degraded))
@@ -54,14 +54,20 @@ pub(super) async fn write_plain(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut request: PutRequest,
-    terms: Terms,
+    write_options: WriteOptions,
 ) -> Result<Reply, Error> {
-    if other_data::is_blind_put(&request, terms) {
+    if other_data::is_blind_put(&request, write_options) {
         let time = TimeLeft::of(core, &request.options);
-        Box::pin(other_data::check_write(core, keyspace, &request, terms)).await?;
+        Box::pin(other_data::check_write(
+            core,
+            keyspace,
+            &request,
+            write_options,
+        ))
+        .await?;
         request.options = time.limit(request.options)?;
     }
 
-    let reply = core.write(request, terms).await?;
+    let reply = core.write(request, write_options).await?;
     Ok(Reply::Put(visible_after_write(core, keyspace, reply)))
 }

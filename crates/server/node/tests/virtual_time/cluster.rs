@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dynamokv::api::{
     Failure, Get, KeyspaceSettings, Operation, Request, Store, Trusted, Values, Write,
 };
-use dynamokv::coordinator::Terms;
+use dynamokv::coordinator::WriteOptions;
 use dynamokv::register::Action;
 use dynamokv::ring::NodeId;
 use dynamokv::rpc::Connector;
@@ -52,7 +52,7 @@ pub(crate) struct Network {
     /// The round trip of requests between the sites, if it is not [`ROUND_TRIP`].
     pub(crate) round_trip: Arc<Mutex<Option<Duration>>>,
     /// The terms of the last write that a node has forwarded.
-    pub(crate) forwarded_terms: Arc<Mutex<Terms>>,
+    pub(crate) forwarded_write_options: Arc<Mutex<WriteOptions>>,
     /// Nodes that reach only each other.
     pub(crate) apart: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Forwarded commands wait in the queues of their owners until their time is over.

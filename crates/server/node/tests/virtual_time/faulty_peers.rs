@@ -9,7 +9,7 @@ use dynamokv::Transport;
 use dynamokv::antientropy::ExchangeResponse;
 use dynamokv::coordinator::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaTransport,
-    ReplicaWrite, Terms,
+    ReplicaWrite, WriteOptions,
 };
 use dynamokv::gossip::{GossipTransport, Message, TransportError};
 use dynamokv::handoff::repair::{self, Transport as _};
@@ -174,7 +174,7 @@ impl ReplicaTransport for FaultyPeers {
         request: Forwarded,
         limit: Duration,
     ) -> Answer<Result<PutReply, Error>> {
-        self.forward_with(to, request, Terms::default(), limit)
+        self.forward_with(to, request, WriteOptions::default(), limit)
             .await
     }
 
@@ -182,14 +182,14 @@ impl ReplicaTransport for FaultyPeers {
         &self,
         to: NodeId,
         request: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
         limit: Duration,
     ) -> Answer<Result<PutReply, Error>> {
-        *self.network.forwarded_terms.lock() = terms;
+        *self.network.forwarded_write_options.lock() = write_options;
         self.pass_link(to, limit).await?;
         self.travel(to, limit).await?;
         self.reach(to)?
-            .forward_with(to, request, terms, limit)
+            .forward_with(to, request, write_options, limit)
             .await
     }
 

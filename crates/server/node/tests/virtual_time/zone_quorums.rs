@@ -329,7 +329,7 @@ async fn a_coordinator_that_lacks_the_setting_does_not_weaken_each_zone() {
     let sites = Sites::of::<6>().await;
     let [.., other] = sites.roles("east", EACH_ZONE);
     write(other, EACH_ZONE).await.unwrap();
-    let terms = *sites.network.forwarded_terms.lock();
+    let write_options = *sites.network.forwarded_write_options.lock();
 
     // The same terms arrive for a keyspace that the coordinator knows as `local`.
     sites.cut();
@@ -341,7 +341,7 @@ async fn a_coordinator_that_lacks_the_setting_does_not_weaken_each_zone() {
     };
     let error = owner
         .service()
-        .forward_write(forwarded, terms)
+        .forward_write(forwarded, write_options)
         .await
         .unwrap_err();
     assert!(error.to_string().contains("`west`"), "{error}");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead, ReplicaTransport,
-    ReplicaWrite, Terms,
+    ReplicaWrite, WriteOptions,
 };
 use dynamokv_gossip::{GossipTransport, Message, TransportError};
 use dynamokv_handoff::repair;
@@ -91,7 +91,7 @@ calls! {
         -> BoxStream<'a, (usize, Answer<ReplicaAnswer>)>;
     fn forward(to: NodeId, request: Forwarded, timeout: Duration)
         -> BoxedAnswer<'a, Result<PutReply, Error>>;
-    fn forward_with(to: NodeId, request: Forwarded, terms: Terms, timeout: Duration)
+    fn forward_with(to: NodeId, request: Forwarded, write_options: WriteOptions, timeout: Duration)
         -> BoxedAnswer<'a, Result<PutReply, Error>>;
     fn ask_acceptor(to: NodeId, fence: Fence, request: Bytes, timeout: Duration) -> BoxedAnswer<'a, Bytes>;
 
@@ -150,10 +150,10 @@ impl ReplicaTransport for DynTransport {
         &self,
         to: NodeId,
         request: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
         timeout: Duration,
     ) -> impl Future<Output = Answer<Result<PutReply, Error>>> + Send {
-        self.0.forward_with(to, request, terms, timeout)
+        self.0.forward_with(to, request, write_options, timeout)
     }
 
     fn ask_acceptor(

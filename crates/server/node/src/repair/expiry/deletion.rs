@@ -109,8 +109,8 @@ async fn delete(base: &Base, key: ObjectKey, now_ms: u64, worker: &Worker) -> bo
         return false;
     };
 
-    let terms = keyspaces::in_place(&state, &request.context);
-    let deleted = base.coordinator.write(request, terms).await;
+    let write_options = keyspaces::in_place(&state, &request.context);
+    let deleted = base.coordinator.write(request, write_options).await;
     deleted.inspect_err(|error| worker.note(error)).is_ok()
 }
 

@@ -332,14 +332,14 @@ impl CrdtRequest<'_> {
         };
 
         // A silent owner would leave the outcome unknown, so only one that has answered is asked.
-        let mut terms = self.terms(&write);
-        terms.deadline_ms = deadline_ms;
+        let mut write_options = self.write_options(&write);
+        write_options.deadline_ms = deadline_ms;
         let view = self.core.cluster.view();
         if !view.takes_writes(view.me, self.key.token()) {
-            terms.coordinator = Some(seen.owner.unwrap_or(view.me));
+            write_options.coordinator = Some(seen.owner.unwrap_or(view.me));
         }
 
-        let written = self.core.write(write, terms).await.map(drop);
+        let written = self.core.write(write, write_options).await.map(drop);
         written.map_err(|error| without_advice(self.core.me, error))
     }
 }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use dynamokv_api::KeyspaceSettings;
-use dynamokv_coordinator::{Degrade, Error, Options, PutRequest, Terms};
+use dynamokv_coordinator::{Degrade, Error, Options, PutRequest, WriteOptions};
 use dynamokv_storage::crdt::{LIFETIME_SORT, Lifetime, siblings};
 use dynamokv_storage::{ItemRange, ObjectKey, State};
 use dynamokv_vclock::CausalContext;
@@ -64,7 +64,7 @@ impl Removal<'_> {
                     quorum: self.w,
                     ..options
                 };
-                writes.push((write, Terms::default()));
+                writes.push((write, WriteOptions::default()));
             }
         }
 

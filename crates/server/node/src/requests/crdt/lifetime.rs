@@ -13,7 +13,7 @@ use dynamokv_api::{Attempt, ErrorKind, Failure, Reason};
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_coordinator::{
     Degrade, Error, GetReply, GetRequest, Membership, PutRequest, QuorumMode, ReplicaAnswer,
-    ReplicaRead, ReplicaTransport, Terms,
+    ReplicaRead, ReplicaTransport, WriteOptions,
 };
 use dynamokv_storage::crdt::{End, LIFETIME_SORT, Lifetime, Stamp, siblings};
 use dynamokv_storage::{ObjectKey, State, Value, join_states};
@@ -345,7 +345,10 @@ impl CrdtRequest<'_> {
             write.value = None;
             write.context = lost::context(self.core.me);
         }
-        self.core.write(write, Terms::default()).await.map(drop)
+        self.core
+            .write(write, WriteOptions::default())
+            .await
+            .map(drop)
     }
 
     /// Returns a removal of expired elements whose steps may each take one of `shares` of the time.
@@ -457,10 +460,10 @@ impl CrdtRequest<'_> {
         let mut write = self.replacement_of_lifetime(lifetime)?;
         write.idempotency_key = attempt.key();
 
-        let mut terms = Terms::default();
-        terms.repeated = attempt.repeated;
-        terms.deadline_ms = self.attempt.deadline_ms;
-        self.core.write(write, terms).await?;
+        let mut write_options = WriteOptions::default();
+        write_options.repeated = attempt.repeated;
+        write_options.deadline_ms = self.attempt.deadline_ms;
+        self.core.write(write, write_options).await?;
 
         self.lifetime.current = lifetime;
         Ok(())

@@ -194,8 +194,8 @@ impl<'a> CrdtRequest<'a> {
     async fn write_at(&self, mut write: PutRequest, time: HybridTime) -> Result<(), Error> {
         write.options = self.time.limit(self.options)?;
 
-        let mut terms = self.terms(&write);
-        terms.time = Some(time);
-        self.core.write(write, terms).await.map(drop)
+        let mut write_options = self.write_options(&write);
+        write_options.time = Some(time);
+        self.core.write(write, write_options).await.map(drop)
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use dynamokv_api::crdt::Kind;
 use dynamokv_coordinator::{
-    Error, GetRequest, Membership, Options, PutRequest, QuorumMode, Terms, View,
+    Error, GetRequest, Membership, Options, PutRequest, QuorumMode, View, WriteOptions,
 };
 use dynamokv_storage::crdt::records::is_string;
 use dynamokv_storage::crdt::{End, Lifetime, Stamp, siblings};
@@ -160,10 +160,10 @@ impl Sweeper<'_> {
         // An end that only a stamp has known becomes that of the key. It keeps the time of the
         // lifetime that was read, so that a string which is set meanwhile overrides it.
         let mut mark = lifetime.swept();
-        let mut terms = Terms::default();
+        let mut write_options = WriteOptions::default();
         if stored.expires_ms().is_none() && lifetime.expires_ms().is_some() {
             mark = mark.ending(lifetime.end);
-            terms.time = siblings(&state).map(|sibling| sibling.time).max();
+            write_options.time = siblings(&state).map(|sibling| sibling.time).max();
         }
 
         let mut write = lifetime_write(&key, mark, options)?;
@@ -173,7 +173,7 @@ impl Sweeper<'_> {
             write.value = None;
             write.context = state.context().clone();
         }
-        core.coordinator.write(write, terms).await?;
+        core.coordinator.write(write, write_options).await?;
 
         self.expired.fetch_add(has_expired.into(), Relaxed);
         Ok(true)
@@ -204,8 +204,12 @@ impl Sweeper<'_> {
             options,
         };
 
-        let mut terms = Terms::default();
-        terms.time = Some(string.time);
-        self.core.coordinator.write(write, terms).await.map(drop)
+        let mut write_options = WriteOptions::default();
+        write_options.time = Some(string.time);
+        self.core
+            .coordinator
+            .write(write, write_options)
+            .await
+            .map(drop)
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dynamokv_api::ErrorKind;
 use dynamokv_api::crdt::{Entry, Kind};
-use dynamokv_coordinator::{Error, PutRequest, Terms};
+use dynamokv_coordinator::{Error, PutRequest, WriteOptions};
 use dynamokv_storage::crdt::records::string_time;
 use dynamokv_storage::crdt::{self, Lifetime};
 use dynamokv_storage::{ItemRange, Usage, planted};
@@ -202,20 +202,20 @@ impl CrdtRequest<'_> {
         Ok(())
     }
 
-    pub(super) fn terms(&self, write: &PutRequest) -> Terms {
-        let mut terms = Terms::default();
-        terms.repeated = self.attempt.repeated;
+    pub(super) fn write_options(&self, write: &PutRequest) -> WriteOptions {
+        let mut write_options = WriteOptions::default();
+        write_options.repeated = self.attempt.repeated;
         if write.value.is_none() {
-            return terms;
+            return write_options;
         }
 
         // Of the bytes of a field the last ones win, so a late write would hide what it has not read.
-        terms.deadline_ms = self.attempt.deadline_ms;
+        write_options.deadline_ms = self.attempt.deadline_ms;
         let lifetime = self.lifetime.current;
         if lifetime != Lifetime::default() {
-            terms.time = lifetime.time_of_write(self.core.clock.now_ms());
+            write_options.time = lifetime.time_of_write(self.core.clock.now_ms());
         }
-        terms
+        write_options
     }
 
     /// Writes one batch. Of several failures it returns one whose outcome is unknown.
@@ -225,8 +225,8 @@ impl CrdtRequest<'_> {
 
         let writes = Vec::from_iter(writes.into_iter().map(|mut write| {
             write.options.timeout = options.timeout;
-            let terms = self.terms(&write);
-            (write, terms)
+            let write_options = self.write_options(&write);
+            (write, write_options)
         }));
 
         let mut outcome = Ok(());

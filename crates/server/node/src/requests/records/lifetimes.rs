@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use dynamokv_api::Failure;
-use dynamokv_coordinator::{Error, GetRequest, PutRequest, Terms};
+use dynamokv_coordinator::{Error, GetRequest, PutRequest, WriteOptions};
 use dynamokv_rpc::pb::{Record, RecordValue};
 use dynamokv_storage::crdt::records::{lifetime_in, string_time};
 use dynamokv_storage::crdt::{self, End, LIFETIME_SORT, Lifetime};
@@ -344,7 +344,7 @@ impl Gate {
 
 impl Change {
     /// Returns `None` if the lifetime stays, as it does if all records of the key are skipped.
-    fn write(&self, steps: &[Step]) -> Option<(PutRequest, Terms)> {
+    fn write(&self, steps: &[Step]) -> Option<(PutRequest, WriteOptions)> {
         let live = || {
             let own = self.places.iter().map(|at| &steps[*at]);
             own.filter(|step| step.record.is_live())
@@ -370,11 +370,11 @@ impl Change {
         let mut write = lifetime_write(&self.key, lifetime, options).ok()?;
         write.context = self.context.clone();
 
-        let mut terms = Terms::default();
+        let mut write_options = WriteOptions::default();
         // With an old time and no end, the sweep could take it before its string has arrived.
         let must_wait = must_override && lifetime.expires_ms().is_none();
-        terms.time = self.time.filter(|_| !must_wait);
-        Some((write, terms))
+        write_options.time = self.time.filter(|_| !must_wait);
+        Some((write, write_options))
     }
 }
 

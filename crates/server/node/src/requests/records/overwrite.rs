@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynamokv_api::{Action, Failure, KeyspaceSettings, Put, Request};
-use dynamokv_coordinator::{Error, Membership, PutRequest, Terms};
+use dynamokv_coordinator::{Error, Membership, PutRequest, WriteOptions};
 use dynamokv_rpc::pb;
 use dynamokv_storage::crdt::records::has_additions;
 use dynamokv_storage::{ObjectKey, State, Value, crdt};
@@ -51,15 +51,15 @@ impl Gate {
         }
 
         for value in &record.values {
-            let (mut put, mut terms) = self
+            let (mut put, mut write_options) = self
                 .admit_value(record, value, ttl, context.clone())
                 .await?;
             if is_element {
                 put.content_type =
                     crdt::replacing(put.content_type.as_deref(), crdt::siblings(&state))?;
-                terms.time = step.lifetime.time_of_write(core.clock.now_ms());
+                write_options.time = step.lifetime.time_of_write(core.clock.now_ms());
             }
-            step.writes.push((put, terms));
+            step.writes.push((put, write_options));
         }
 
         Ok(if present.is_empty() || is_equal {
@@ -75,7 +75,7 @@ impl Gate {
         key: ObjectKey,
         settings: &KeyspaceSettings,
         found: &State,
-    ) -> Result<(PutRequest, Terms), Error> {
+    ) -> Result<(PutRequest, WriteOptions), Error> {
         let write = PutRequest {
             key,
             value: None,
@@ -88,7 +88,7 @@ impl Gate {
             idempotency_key: None,
             options: options(settings, settings.write_copies()),
         };
-        Ok((write, Terms::default()))
+        Ok((write, WriteOptions::default()))
     }
 
     /// Applies the rules for a put to one value of a record.
@@ -98,7 +98,7 @@ impl Gate {
         value: &pb::RecordValue,
         ttl: Option<Duration>,
         context: CausalContext,
-    ) -> Result<(PutRequest, Terms), Failure> {
+    ) -> Result<(PutRequest, WriteOptions), Failure> {
         let core = self.core.as_ref();
         let key = &record.key;
         let mut put = Put::new(value.value.clone());
@@ -139,13 +139,13 @@ impl Gate {
                 settings.requests_per_second = None;
             }
         })?;
-        let (put, mut terms) = admitted.into_write(context).await?;
+        let (put, mut write_options) = admitted.into_write(context).await?;
 
         core.store.check_value(&Value {
             content_type: put.content_type.clone(),
             ..Value::tombstone(HybridTime(0))
         })?;
-        terms.expires_ms = value.expires_ms.filter(|end_ms| *end_ms > 0);
-        Ok((put, terms))
+        write_options.expires_ms = value.expires_ms.filter(|end_ms| *end_ms > 0);
+        Ok((put, write_options))
     }
 }

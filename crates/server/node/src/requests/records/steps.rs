@@ -1,7 +1,9 @@
 //! Writes the records of ordinary keys and items: batches of reads, a plan, and batches of writes.
 
 use dynamokv_api::Failure;
-use dynamokv_coordinator::{Error, ErrorKind, GetReply, GetRequest, Membership, PutRequest, Terms};
+use dynamokv_coordinator::{
+    Error, ErrorKind, GetReply, GetRequest, Membership, PutRequest, WriteOptions,
+};
 use dynamokv_storage::crdt::{self, Lifetime};
 use dynamokv_storage::{ObjectKey, State};
 use dynamokv_vclock::CausalContext;
@@ -17,7 +19,7 @@ pub(super) struct Step {
     pub(super) record: Checked,
     /// That of its key, if it is an element.
     pub(super) lifetime: Lifetime,
-    pub(super) writes: Vec<(PutRequest, Terms)>,
+    pub(super) writes: Vec<(PutRequest, WriteOptions)>,
     pub(super) outcome: Result<Done, Failure>,
 }
 
@@ -139,7 +141,7 @@ impl Gate {
     /// Writes one batch, and returns the results in its order.
     pub(super) async fn write_all(
         &self,
-        writes: Vec<(PutRequest, Terms)>,
+        writes: Vec<(PutRequest, WriteOptions)>,
     ) -> Vec<Result<(), Error>> {
         // Each step of a bulk write has a timeout of its own, and so has this wait.
         if let Err(late) = self.core.admit_write(&mut Default::default()).await {

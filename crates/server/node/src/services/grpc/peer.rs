@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dynamokv_api::{ErrorKind, Reason};
 use dynamokv_coordinator::{
     Error, Fence, Forwarded, Membership, PutReply, ReplicaAnswer, ReplicaError, ReplicaRead,
-    ReplicaWrite, Terms, View,
+    ReplicaWrite, View, WriteOptions,
 };
 use dynamokv_gossip::Message;
 use dynamokv_handoff::repair;
@@ -111,7 +111,7 @@ impl PeerService for Services {
     async fn forward_write(
         &self,
         mut forwarded: Forwarded,
-        terms: Terms,
+        write_options: WriteOptions,
     ) -> Result<PutReply, Error> {
         self.gate.await_start().await?;
         self.core.prefetch_for(&mut forwarded.put).await?;
@@ -127,17 +127,18 @@ impl PeerService for Services {
         let settings = self.core.keyspaces.get(forwarded.put.key.keyspace());
         keyspaces::check_ttl(&settings, &forwarded.put)?;
         expiry::check_clock(&self.core.clock, &mut forwarded.put)?;
-        if other_data::is_blind_put(&forwarded.put, terms)
+        if other_data::is_blind_put(&forwarded.put, write_options)
             && !planted::is("forwarded-put-unchecked")
         {
-            let checked = other_data::check_write(&self.core, &settings, &forwarded.put, terms);
+            let checked =
+                other_data::check_write(&self.core, &settings, &forwarded.put, write_options);
             Box::pin(checked).await?;
         }
 
         let written = self
             .core
             .coordinator
-            .write_forwarded(forwarded, terms)
+            .write_forwarded(forwarded, write_options)
             .await;
         written.map_err(|error| match error {
             Error::DeadlinePassed { .. } => error,

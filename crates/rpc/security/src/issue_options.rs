@@ -15,7 +15,7 @@ use crate::{Error, Identity, Result, certificate_info};
 /// The arguments of [`Authority::issue`](crate::Authority::issue).
 #[derive(Debug)]
 #[allow(clippy::exhaustive_structs)]
-pub struct Terms {
+pub struct IssueOptions {
     /// The name and the roles.
     pub identity: Identity,
     /// The names and addresses of a server.
@@ -24,7 +24,7 @@ pub struct Terms {
     pub valid_for: Duration,
 }
 
-impl Terms {
+impl IssueOptions {
     /// Reads the first certificate of a file in PEM format, without verifying it.
     ///
     /// # Errors
