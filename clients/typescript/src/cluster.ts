@@ -21,7 +21,7 @@ export interface Options {
   r?: number;
   /** Number of replicas that must store a write. */
   w?: number;
-  /** If true, only replicas count towards `r` and `w`, and stand-ins do not. */
+  /** If true, only replicas count towards `r` and `w`, and fallbacks do not. */
   strict?: boolean;
   /** Aborts calls with the signal's reason. A write that is aborted may still be applied. */
   signal?: AbortSignal;

@@ -6,7 +6,7 @@ use dynamokv_ring::{NodeId, Placement, Token, Zone};
 use crate::Topology;
 
 /// Returns the next node that was not `tried`: first replicas of the token, then the other members
-/// in their order as stand-ins, then avoided nodes by their `health`. In each of these classes,
+/// in their order as fallbacks, then avoided nodes by their `health`. In each of these classes,
 /// nodes of `zone` come first.
 ///
 /// `random` spreads requests over the replicas. `None` if all were tried or no

@@ -135,7 +135,7 @@ pub struct Versions {
     pub attempts: u32,
     /// In a linearizable keyspace: the version of the key, or 0 if it does not exist.
     pub version: Option<u64>,
-    /// Whether too few replicas have answered, so that stand-ins without a copy made up the quorum.
+    /// Whether too few replicas have answered, so that fallbacks without a copy made up the quorum.
     /// The key may have later values.
     pub degraded: bool,
     /// Whether the last writer wins in the keyspace, so that a write also replaces unseen values.

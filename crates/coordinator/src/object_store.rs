@@ -117,7 +117,7 @@ impl<H: HintSink> Objects<H> {
 
     /// Refuses to read a key whose damaged record was replaced, and so may lack writes.
     fn check_complete(&self, read: &Read<&ObjectKey>) -> Result<(), StoreError> {
-        // Owners complete such a key by asking each other as stand-ins. If those reads were refused
+        // Owners complete such a key by asking each other as fallbacks. If those reads were refused
         // too, two incomplete owners would wait for each other.
         if !read.as_fallback && self.may_lack_writes(read.key.token()) {
             return Err(RECOVERING.into());

@@ -148,7 +148,7 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
     }
 
     /// Applies a client's write on this node, which issues its dot. The write is visible at once,
-    /// and durable after the sync of its sequence number. A stand-in adds the hint marker in the
+    /// and durable after the sync of its sequence number. A fallback adds the hint marker in the
     /// same batch.
     ///
     /// # Errors

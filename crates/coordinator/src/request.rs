@@ -175,7 +175,7 @@ pub struct ReplicaRead {
     pub fence: Fence,
     /// The key.
     pub key: ObjectKey,
-    /// Whether the receiver is asked as a stand-in, for a copy that it may hold for another node.
+    /// Whether the receiver is asked as a fallback, for a copy that it may hold for another node.
     pub as_fallback: bool,
     /// Hash of the sender's own copy. An equal copy is not sent back, as with `If-None-Match` in
     /// HTTP.

@@ -43,7 +43,7 @@ pub trait Placement: Send + Sync {
     fn owners_of(&self, partition: PartitionId) -> &[NodeId];
 
     /// Returns every member once: the owners of the partition first, and then the others in the
-    /// order in which they become stand-ins for unreachable owners. Allocates; O(members x log
+    /// order in which they become fallbacks for unreachable owners. Allocates; O(members x log
     /// members).
     fn ranking_of(&self, partition: PartitionId) -> Vec<NodeId>;
 

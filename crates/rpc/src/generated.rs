@@ -958,7 +958,7 @@ pub struct RuleLoss {
     /// An acknowledged write may be only on replicas in the zone.
     #[prost(uint32, tag = "7")]
     pub loses_writes: u32,
-    /// An acknowledged write may be only in the zone if stand-ins have counted for it.
+    /// An acknowledged write may be only in the zone if fallbacks have counted for it.
     #[prost(uint32, tag = "8")]
     pub loses_hinted_writes: u32,
 }
@@ -2463,7 +2463,7 @@ pub struct InternalGetRequest {
     /// The object.
     #[prost(message, optional, tag = "2")]
     pub key: ::core::option::Option<ObjectKey>,
-    /// Whether the receiver is a stand-in, which answers with its hints.
+    /// Whether the receiver is a fallback, which answers with its hints.
     #[prost(bool, tag = "3")]
     pub as_fallback: bool,
     /// Hash of the sender's copy; an equal copy is not sent.
@@ -2535,7 +2535,7 @@ pub struct ReplicaRequest {
     /// replica.
     #[prost(fixed64, optional, tag = "5")]
     pub hint_for: ::core::option::Option<u64>,
-    /// Without a delta: whether the receiver is a stand-in, which answers with its hints.
+    /// Without a delta: whether the receiver is a fallback, which answers with its hints.
     #[prost(bool, tag = "6")]
     pub as_fallback: bool,
     /// Without a delta: hash of the sender's copy; an equal copy is not sent.

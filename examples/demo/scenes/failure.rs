@@ -1,4 +1,4 @@
-//! A node dies. Writes continue, and stand-ins keep hints for it.
+//! A node dies. Writes continue, and fallbacks keep hints for it.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use tonic::Code;
 
 pub(crate) const TITLE: &str = "A node fails";
 pub(crate) const IDEA: &str = "A write succeeds even when a replica is down: the next node on the \
-    ring stores the copy as a stand-in, with a hint that names the missing replica. This is a \
+    ring stores the copy as a fallback, with a hint that names the missing replica. This is a \
     sloppy quorum.";
 /// The value written while the node is down.
 pub(crate) const LATEST: &str = "paid";
@@ -35,7 +35,7 @@ pub(crate) async fn play(cluster: &mut Cluster, stage: &mut Stage) -> Result<Vec
     hinted(cluster, stage, &places).await?;
     stage.how(
         "failure detection (phi accrual over gossiped heartbeats, and failed calls) tells which nodes are down; a sloppy quorum counts \
-         a stand-in's copy for the replica that it stands in for; the hint is stored in one batch with the copy.",
+         a fallback's copy for the replica that it stands in for; the hint is stored in one batch with the copy.",
     );
     Ok(places)
 }
@@ -50,8 +50,8 @@ async fn place_orders(
     ));
     let mut places = Vec::new();
     let mut contexts = Vec::new();
-    for stand_in in ["n1", "n3", "n4"] {
-        let wanted = |place: &Place| place.has_replica("n2") && place.fallbacks == [stand_in];
+    for fallback in ["n1", "n3", "n4"] {
+        let wanted = |place: &Place| place.has_replica("n2") && place.fallbacks == [fallback];
         for place in cluster.keys("order", 2, wanted).await? {
             contexts.push(
                 cluster
@@ -61,7 +61,7 @@ async fn place_orders(
                     .context,
             );
             stage.see(format_args!(
-                "replicas of {}: {}; {stand_in} would stand in",
+                "replicas of {}: {}; {fallback} would stand in",
                 place.key,
                 place.shown()
             ));
@@ -207,15 +207,15 @@ async fn sloppy(
     Ok(places)
 }
 
-/// Checks that each stand-in has the latest value of its keys, with a hint for n2.
+/// Checks that each fallback has the latest value of its keys, with a hint for n2.
 async fn hinted(cluster: &Cluster, stage: &mut Stage, places: &[Place]) -> Result<(), Failure> {
     let look = async || {
         for place in places {
-            for stand_in in &place.fallbacks {
-                let copy = cluster.node(stand_in)?.own_copy(&place.key).await?;
+            for fallback in &place.fallbacks {
+                let copy = cluster.node(fallback)?.own_copy(&place.key).await?;
                 if !copy.marked || texts(&copy.values) != [LATEST] {
                     return Err(format!(
-                        "{stand_in} has {:?} of {}",
+                        "{fallback} has {:?} of {}",
                         texts(&copy.values),
                         place.key
                     ));
@@ -224,7 +224,7 @@ async fn hinted(cluster: &Cluster, stage: &mut Stage, places: &[Place]) -> Resul
         }
         Ok(())
     };
-    let claim = "each stand-in's own copy is the latest value, marked as held for another";
+    let claim = "each fallback's own copy is the latest value, marked as held for another";
     stage
         .until(claim, format!("{LATEST:?}, marked"), look)
         .await?;

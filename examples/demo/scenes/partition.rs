@@ -90,7 +90,7 @@ pub(crate) async fn play(cluster: &mut Cluster, stage: &mut Stage) -> Result<(),
     .await?;
 
     stage.how(
-        "a sloppy quorum: where too few replicas answer, stand-ins make up R and W. Such a read says \
+        "a sloppy quorum: where too few replicas answer, fallbacks make up R and W. Such a read says \
          that it is degraded. A put replaces only what its read has seen, so the worst result is a \
          sibling.",
     );

@@ -71,15 +71,15 @@ pub(crate) async fn play(
     all_copies(cluster, stage, claim, missed, failure::LATEST).await?;
     let look = async || {
         for place in missed {
-            for stand_in in &place.fallbacks {
+            for fallback in &place.fallbacks {
                 if !cluster
-                    .node(stand_in)?
+                    .node(fallback)?
                     .own_copy(&place.key)
                     .await?
                     .state_hash
                     .is_empty()
                 {
-                    return Err(format!("{stand_in} still has {}", place.key));
+                    return Err(format!("{fallback} still has {}", place.key));
                 }
             }
         }
@@ -87,7 +87,7 @@ pub(crate) async fn play(
     };
     stage
         .until(
-            "the stand-ins have deleted their copies",
+            "the fallbacks have deleted their copies",
             "no copies there",
             look,
         )

@@ -379,7 +379,7 @@ impl History {
     }
 
     /// Returns the number of disks that must have a write that nothing has replaced. It is W, with
-    /// two exceptions. A stand-in deletes an expired hint once the N - 1 other owners have the
+    /// two exceptions. A fallback deletes an expired hint once the N - 1 other owners have the
     /// write. The copy on a lost disk is missing until the cluster is at rest again.
     pub fn copies_owed(&self, write: &Write, now: Moment) -> usize {
         let owed = match self.grace {

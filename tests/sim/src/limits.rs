@@ -43,7 +43,7 @@ limits! {
 
     /// A read or write whose quorum is sloppy.
     WeakQuorums: "reference/data-model.md",
-        "With sloppy quorums, a read can miss a write that is still on a stand-in.";
+        "With sloppy quorums, a read can miss a write that is still on a fallback.";
 
     /// A read whose quorum does not overlap that of a write.
     SmallQuorums: "reference/data-model.md",
@@ -55,7 +55,7 @@ limits! {
         "provided that the cluster's membership does not change and no node starts from an old \
          copy of its disk";
 
-    /// A write with a stand-in, while a zone has more nodes than either ring gives it.
+    /// A write with a fallback, while a zone has more nodes than either ring gives it.
     TwoRingsInZone: "reference/cli.md",
         "While one member of the zone replaces another, both count as its members, and one may \
          stand in beside the other.";

@@ -68,9 +68,9 @@ bugs! {
     /// A change goes on without a joiner that is lost.
     LostJoinerAdmitted = "lost-joiner-admitted",
     /// A joiner stands in for a replica of the old ring before the commit.
-    JoinerStandsIn = "joiner-stands-in",
-    /// A replica in one ring is no stand-in for the other.
-    StandInsShared = "stand-ins-shared",
+    JoinerIsFallback = "joiner-stands-in",
+    /// A replica in one ring is no fallback for the other.
+    FallbacksShared = "fallbacks-shared",
     /// A node that has missed an abort takes the partitions that it had copied for its own.
     AbortedGainsKept = "aborted-gains-kept",
     /// A former joiner hands over its copies, however old they are.
@@ -123,8 +123,8 @@ bugs! {
     ClockTrusted = "clock-trusted",
     /// Where the last writer wins, an attempt begins after its sender has given it up.
     DeadlineIgnored = "deadline-ignored",
-    /// A stand-in without a copy never counts in a read.
-    EmptyStandInIgnored = "empty-stand-in-ignored",
+    /// A fallback without a copy never counts in a read.
+    EmptyFallbackIgnored = "empty-fallback-ignored",
     /// A forwarded write without an idempotency key waits for one owner alone.
     ForwardedOnce = "forwarded-once",
     /// A record does not say which request has written a value.
@@ -248,7 +248,7 @@ bugs! {
     EarliestExpiryWins = "earliest-expiry-wins",
     /// The expiry of a key also hides what was written after it.
     LaterWriteExpired = "later-write-expired",
-    /// An expired key is removed without a question to the stand-ins.
+    /// An expired key is removed without a question to the fallbacks.
     ExtensionNotAwaited = "extension-not-awaited",
     /// An addition to a key that seems expired removes the earlier totals.
     ExpiredTotalsRemoved = "expired-totals-removed",
@@ -266,8 +266,8 @@ bugs! {
     QuickestTakenForLocal = "quickest-taken-for-local",
     /// A local quorum is a single copy where the zone has a single replica.
     LoneLocalCopy = "lone-local-copy",
-    /// A stand-in counts towards the quorum of another zone than its own.
-    ForeignStandInCounted = "foreign-stand-in-counted",
+    /// A fallback counts towards the quorum of another zone than its own.
+    ForeignFallbackCounted = "foreign-fallback-counted",
     /// Transfers take the W of the nodes for the smallest, although a keyspace has a local quorum.
     LocalQuorumOverlooked = "local-quorum-overlooked",
     /// A node that gains a partition copies one source, and compares with no other.
@@ -288,7 +288,7 @@ bugs! {
     AnyHashAccepted = "any-hash-accepted",
     /// Full replicas alone make up the quorum of a read.
     FullReplicaCounted = "full-replica-counted",
-    /// A write that all owners have refused for lack of room goes to stand-ins.
+    /// A write that all owners have refused for lack of room goes to fallbacks.
     FullOwnersBypassed = "full-owners-bypassed",
     /// A node votes from a copy of its data directory as it does after a crash.
     CopyTrusted = "copy-trusted",

@@ -74,7 +74,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::WatchIgnored, [1, 2, 3]),
     (Bug::DeadlineIgnored, [3, 4, 6]),
     (Bug::ForwardedOnce, [1, 2, 5]),
-    (Bug::EmptyStandInIgnored, [1, 5, 7]),
+    (Bug::EmptyFallbackIgnored, [1, 5, 7]),
     (Bug::RemovedTotalsDropped, [4, 2, 15]),
     (Bug::TotalsByNode, [4, 15, 20]),
     (Bug::AdditionSentTwice, [1, 2, 3]),
@@ -83,7 +83,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::LaterWriteExpired, [1, 2, 3]),
     (Bug::QuickestTakenForLocal, [7, 8, 10]),
     (Bug::LoneLocalCopy, [1, 2, 3]),
-    (Bug::ForeignStandInCounted, [1, 2, 3]),
+    (Bug::ForeignFallbackCounted, [1, 2, 3]),
     (Bug::SurvivalOverstated, [1, 2, 3]),
 ];
 
@@ -145,8 +145,8 @@ const CAUGHT_BY_SCRIPTS: [Bug; 40] = [
     Bug::CommitOverruled,
     Bug::OutcomeNeedsJoiners,
     Bug::LostJoinerAdmitted,
-    Bug::JoinerStandsIn,
-    Bug::StandInsShared,
+    Bug::JoinerIsFallback,
+    Bug::FallbacksShared,
     Bug::AbortedGainsKept,
     Bug::OldCopiesHandedOver,
     Bug::WithdrawalIgnored,
@@ -271,7 +271,7 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         Bug::LaterWriteExpired => &[Fault::KeyExpiry],
         Bug::QuickestTakenForLocal
         | Bug::LoneLocalCopy
-        | Bug::ForeignStandInCounted
+        | Bug::ForeignFallbackCounted
         | Bug::SurvivalOverstated => &[Fault::CutLink],
         Bug::WakeUpLost => &[Fault::Watches],
         Bug::TotalsByNode => &[Fault::Crdts, Fault::EmptiedDisk],
@@ -281,7 +281,7 @@ fn faults_of(bug: Bug) -> &'static [Fault] {
         Bug::WatchIgnored => &[Fault::Registers, Fault::Redis],
         Bug::ForwardedOnce => &[Fault::Applications, Fault::OneWayLinks],
         Bug::DeadlineIgnored => &[Fault::Applications, Fault::HeldConnections],
-        Bug::EmptyStandInIgnored => &[Fault::Applications, Fault::Partition],
+        Bug::EmptyFallbackIgnored => &[Fault::Applications, Fault::Partition],
         Bug::CutLeftOut => &[Fault::LastWriter, Fault::OneWayLoss, Fault::FullDisk],
         Bug::ClockTrusted => &[Fault::LastWriter, Fault::ClockJump, Fault::ClockLeap],
         Bug::AttemptNotMarked => &[Fault::RepeatedRequests, Fault::Partition],

@@ -83,7 +83,7 @@ class Cluster:
     ) -> None:
         """Connects at the first call, to nodes with `http-listen` or to gateways.
 
-        `timeout` covers a request and all its retries. With `strict`, stand-ins do not count
+        `timeout` covers a request and all its retries. With `strict`, fallbacks do not count
         towards `r` and `w`. `ca` is the certificate of the cluster's certificate authority.
         `cert` is the client's certificate; pass its private key too, unless that is a `.key` file
         next to it. With `ca`, `cert` or an access `token`, addresses without a scheme use TLS.

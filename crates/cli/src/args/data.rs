@@ -40,7 +40,7 @@ pub(crate) struct Quorum {
         value_parser = clap::value_parser!(u32).range(1..)
     )]
     pub(crate) quorum: Option<u32>,
-    /// Use a strict quorum: count only the replicas of the key, not stand-ins
+    /// Use a strict quorum: count only the replicas of the key, not fallbacks
     #[arg(long)]
     pub(crate) strict: bool,
     /// Zone in which the command runs: replicas there are asked first

@@ -118,7 +118,7 @@ pub(crate) struct KeyspaceArgs {
     /// majority in every zone
     #[arg(long, value_name = "QUORUM", value_parser = KeyspaceQuorum::of_writes)]
     write_quorum: Option<KeyspaceQuorum>,
-    /// Use strict quorums: count only the replicas of a key, never stand-ins
+    /// Use strict quorums: count only the replicas of a key, never fallbacks
     #[arg(long)]
     strict: bool,
     /// The same as --kind last-writer

@@ -184,7 +184,7 @@ impl View for Keyspaces {
             "TTL",
             "R",
             "W",
-            "STAND-INS",
+            "FALLBACKS",
             "KIND",
             "MAX VALUE",
         ];
@@ -207,7 +207,7 @@ impl View for Keyspaces {
                 let number = number.map(|number| number.to_string());
                 set(number.or(name.map(str::to_owned)))
             };
-            let stand_ins = if keyspace.strict || keyspace.linearizable {
+            let fallbacks = if keyspace.strict || keyspace.linearizable {
                 "no"
             } else {
                 "yes"
@@ -228,7 +228,7 @@ impl View for Keyspaces {
                 },
                 quorum(keyspace.read_quorum, keyspace.read_quorum_name),
                 quorum(keyspace.write_quorum, keyspace.write_quorum_name),
-                ink.cell(Tone::Plain, stand_ins),
+                ink.cell(Tone::Plain, fallbacks),
                 ink.cell(Tone::Plain, kind),
                 set(keyspace.value_bytes_max.map(bytes)),
             ];

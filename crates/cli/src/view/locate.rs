@@ -77,7 +77,7 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    /// The current and the next replicas, and one stand-in for each replica; with `all`, every
+    /// The current and the next replicas, and one fallback for each replica; with `all`, every
     /// node.
     pub(crate) fn of(location: &KeyLocation, members: &[Member], all: bool) -> Self {
         let fallbacks = if all {
@@ -172,7 +172,7 @@ impl Located {
     pub(crate) fn of_crdt(mut self, kind: CrdtKind) -> Self {
         self.crdt = Some(kind.name());
 
-        // Nodes do not say whether an element is a hint, but a stand-in has no other copies.
+        // Nodes do not say whether an element is a hint, but a fallback has no other copies.
         for copy in &mut self.copies {
             if let Some(held) = &mut copy.copy {
                 held.held_for_another = copy.role == Role::Fallback && held.state_hash.is_some();
@@ -301,7 +301,7 @@ impl View for Located {
         text.push('\n');
 
         if has_undelivered_hint(&self.copies) {
-            let warning = "warning: a stand-in holds a different copy, which reads can miss until \
+            let warning = "warning: a fallback holds a different copy, which reads can miss until \
                            it is delivered; `dynamokv status --all` shows what delays that";
             text.push_str(&ink.paint(Tone::Warn, warning));
             text.push('\n');
@@ -329,7 +329,7 @@ impl Role {
         match self {
             Self::Owner => "replica",
             Self::NextOwner => "next replica",
-            Self::Fallback => "stand-in",
+            Self::Fallback => "fallback",
             Self::Other => "other",
         }
     }

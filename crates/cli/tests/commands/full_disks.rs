@@ -14,7 +14,7 @@ async fn locate_and_clear_warn_of_writes_that_replicas_lack() {
     let mut nodes = cluster_with(5, |number, _| Arc::new(disks[number - 1].clone())).await;
     let shell = Dynamokv::through([nodes[0].address()]);
 
-    // The three replicas are listed first, and then the stand-ins.
+    // The three replicas are listed first, and then the fallbacks.
     let copies = shell.json(&["locate", "cart"]).await["copies"].take();
     let places = [0, 1, 2, 3].map(|row| {
         let mut ids = nodes.iter().map(|node| node.id());
@@ -23,8 +23,8 @@ async fn locate_and_clear_warn_of_writes_that_replicas_lack() {
     let set_full = |full| places[..3].iter().for_each(|at| disks[*at].set_full(full));
 
     set_full(true);
-    let stand_in = nodes[places[3]].client();
-    let refused = stand_in.put("cart", "tea", b"").await.unwrap_err();
+    let fallback = nodes[places[3]].client();
+    let refused = fallback.put("cart", "tea", b"").await.unwrap_err();
     assert!(refused.message().contains("is full"), "{refused}");
 
     let replica = Dynamokv::through([nodes[places[0]].address()]);
@@ -36,7 +36,7 @@ async fn locate_and_clear_warn_of_writes_that_replicas_lack() {
     set_full(false);
     eventually("clear does not warn", async || !clear_warns().await).await;
 
-    // Only with its replicas down does a key live on stand-ins alone.
+    // Only with its replicas down does a key live on fallbacks alone.
     let shell = Dynamokv::through([nodes[places[3]].address()]);
     let locate_warns = async || {
         shell
@@ -47,8 +47,8 @@ async fn locate_and_clear_warn_of_writes_that_replicas_lack() {
     for at in &places[..3] {
         nodes[*at].stop().await;
     }
-    let is_written = async || stand_in.put("cart", "tea", b"").await.is_ok();
-    eventually("stand-ins take the write", is_written).await;
+    let is_written = async || fallback.put("cart", "tea", b"").await.is_ok();
+    eventually("fallbacks take the write", is_written).await;
     assert!(locate_warns().await);
 
     for at in &places[..3] {

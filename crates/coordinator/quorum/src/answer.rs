@@ -8,14 +8,14 @@ use dynamokv_ring::NodeId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum QuorumMode {
-    /// A copy on a stand-in counts for a replica that is not reachable (Dynamo, section 4.6).
+    /// A copy on a fallback counts for a replica that is not reachable (Dynamo, section 4.6).
     #[default]
     Sloppy,
     /// Only replicas of the preference list count.
     Strict,
 }
 
-/// When a sloppy read may be *degraded*: too few owners can answer, and stand-ins without a hint
+/// When a sloppy read may be *degraded*: too few owners can answer, and fallbacks without a hint
 /// make up R. Such a read may miss any write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
@@ -23,9 +23,9 @@ pub enum Degrade {
     /// The read fails instead.
     #[default]
     Never,
-    /// If an owner has answered, or a stand-in has a copy. So "not found" needs an owner.
+    /// If an owner has answered, or a fallback has a copy. So "not found" needs an owner.
     IfInformed,
-    /// Even if only stand-ins without a copy have answered. For the read before a write that goes
+    /// Even if only fallbacks without a copy have answered. For the read before a write that goes
     /// on in any case: its empty result says nothing about the key.
     Always,
 }
@@ -60,7 +60,7 @@ pub enum AnswerKind {
     Down,
     /// It had not answered when the operation was decided.
     Silent,
-    /// It is a stand-in without a hint for the key, and has counted in a [degraded](Degrade) read.
+    /// It is a fallback without a hint for the key, and has counted in a [degraded](Degrade) read.
     Empty,
 }
 
@@ -78,7 +78,7 @@ impl fmt::Display for Answer {
             AnswerKind::Holder { stands_for } => {
                 write!(f, "{} answered in place of {stands_for}", self.node)
             }
-            AnswerKind::Fallback => write!(f, "{} answered as a stand-in", self.node),
+            AnswerKind::Fallback => write!(f, "{} answered as a fallback", self.node),
             AnswerKind::Failed(reason) => write!(f, "{} failed: {reason}", self.node),
             AnswerKind::Empty => write!(f, "{} stood in without a copy", self.node),
             AnswerKind::Down => write!(f, "{} is down", self.node),

@@ -61,7 +61,7 @@ pub enum GetAction {
     Ask {
         /// The node to ask.
         node: NodeId,
-        /// Whether it is asked as a stand-in, for a copy that it may hold for another node.
+        /// Whether it is asked as a fallback, for a copy that it may hold for another node.
         as_fallback: bool,
     },
     /// Answer the client.

@@ -1,9 +1,9 @@
 //! Plans of single operations: which nodes take part. Pure functions of a view and the request.
 //!
 //! The *owners* of a key are the N nodes that the ring names for it. All other live members are its
-//! *stand-ins* ([`Fallbacks`]), in an order that the ring fixes, so that reads look for hints where
+//! *fallbacks* ([`Fallbacks`]), in an order that the ring fixes, so that reads look for hints where
 //! writes have left them. While a membership change sends writes to two rings, a write has two sets
-//! of owners, and needs W copies in each. An owner in one set is a stand-in for the other. A joiner
+//! of owners, and needs W copies in each. An owner in one set is a fallback for the other. A joiner
 //! stands in for the current ring only once reads have left it. A read always has one set.
 //!
 //! Invariant: a write gets a plan only if the live nodes could make up W in every set. So a write
@@ -25,7 +25,7 @@ use crate::{Answer, AnswerKind, QuorumError, QuorumMode, View};
 pub enum LocalRole {
     /// The node holds no hint: it is a replica of the key, or stores nothing.
     Owner,
-    /// The node is a stand-in, and its copy is a hint for this replica.
+    /// The node is a fallback, and its copy is a hint for this replica.
     HoldsFor(NodeId),
 }
 
@@ -44,7 +44,7 @@ pub struct Fallbacks {
     ranked: OnceLock<Vec<NodeId>>,
 }
 
-/// What a ranking of stand-ins is computed from.
+/// What a ranking of fallbacks is computed from.
 #[derive(Clone)]
 struct RankingSource {
     view: Arc<View>,
@@ -69,7 +69,7 @@ impl Fallbacks {
         }
     }
 
-    /// Gives the coordinating node its place among the stand-ins, unless the ranking was given.
+    /// Gives the coordinating node its place among the fallbacks, unless the ranking was given.
     pub fn include_coordinator(&mut self) {
         if self.source.is_some() {
             self.with_coordinator = true;
@@ -111,26 +111,26 @@ impl Fallbacks {
         self.source.as_ref()?.view.zone_of(node)
     }
 
-    /// Returns whether the copy of a stand-in may count for this owner.
+    /// Returns whether the copy of a fallback may count for this owner.
     pub(crate) fn may_replace(&self, node: NodeId, owner: NodeId) -> bool {
         #[cfg(feature = "planted-bugs")]
-        if planted::is("foreign-stand-in-counted") {
+        if planted::is("foreign-fallback-counted") {
             return true;
         }
         self.zone_quorum != Some(ZoneQuorum::EachZone) || self.zone_of(node) == self.zone_of(owner)
     }
 
-    /// Returns whether the copy of a stand-in may count in the owner set with this index.
+    /// Returns whether the copy of a fallback may count in the owner set with this index.
     pub(crate) fn counts_in(&self, set: usize, node: NodeId) -> bool {
         let source = self.source.as_ref();
         set > 0 || source.is_none_or(|source| source.view.outlasts_abort(node))
     }
 
     /// Returns whether a node with a copy for one set may stand in for the other. A ranking that
-    /// was given names all stand-ins.
+    /// was given names all fallbacks.
     pub(crate) fn spans_sets(&self) -> bool {
         #[cfg(feature = "planted-bugs")]
-        if planted::is("stand-ins-shared") {
+        if planted::is("fallbacks-shared") {
             return false;
         }
         self.source.is_some()
@@ -236,7 +236,7 @@ impl WritePlan {
         Ok(plan)
     }
 
-    /// Makes a coordinating node that is no owner a stand-in like any other, which gets a copy only
+    /// Makes a coordinating node that is no owner a fallback like any other, which gets a copy only
     /// if an owner does not. For changes that need not be applied here first.
     #[must_use]
     pub fn without_own_hint(mut self) -> Self {
@@ -253,7 +253,7 @@ impl WritePlan {
     }
 
     /// Returns the live nodes that can stand in for the owners of a set.
-    fn stand_ins(&self, set: usize) -> impl Iterator<Item = NodeId> {
+    fn fallbacks(&self, set: usize) -> impl Iterator<Item = NodeId> {
         let own_hint = (self.local != LocalRole::Owner).then_some(&self.me);
         let of_other_set = self.sets.iter().flatten().filter(move |node| {
             self.fallbacks.spans_sets()
@@ -272,7 +272,7 @@ impl WritePlan {
             .filter(move |node| self.fallbacks.counts_in(set, *node))
     }
 
-    /// Checks that the live owners and stand-ins could make up W in each set, and the majority of
+    /// Checks that the live owners and fallbacks could make up W in each set, and the majority of
     /// each zone that needs one.
     fn check_reachable(&self, needed: [usize; 2]) -> Result<(), QuorumError> {
         for (set, (owners, needed)) in self.sets.iter().zip(needed).enumerate() {
@@ -300,14 +300,14 @@ impl WritePlan {
             return Ok(());
         }
 
-        // Each stand-in can replace one owner that is down.
+        // Each fallback can replace one owner that is down.
         let down = || owners().filter(|owner| !self.live.contains(owner));
         let is_useful = |node: &NodeId| down().any(|it| self.fallbacks.may_replace(*node, *it));
-        let stand_ins = match self.mode {
+        let fallbacks = match self.mode {
             QuorumMode::Strict => 0,
-            QuorumMode::Sloppy => self.stand_ins(set).filter(is_useful).count(),
+            QuorumMode::Sloppy => self.fallbacks(set).filter(is_useful).count(),
         };
-        let reachable = live + stand_ins.min(down().count());
+        let reachable = live + fallbacks.min(down().count());
         if reachable >= needed {
             return Ok(());
         }
@@ -354,7 +354,7 @@ pub struct ReadPlan {
     pub owners: Vec<NodeId>,
     /// R.
     pub quorum: usize,
-    /// Whether the answer of a stand-in that holds the key for an owner counts.
+    /// Whether the answer of a fallback that holds the key for an owner counts.
     pub mode: QuorumMode,
 }
 

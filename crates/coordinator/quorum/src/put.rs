@@ -1,17 +1,17 @@
 //! A quorum write as a pure state machine: events in, actions out.
 //!
 //! Each owner of the key has a *slot*; during a membership change, these are the owners of both
-//! rings. One durable copy fills a slot: the owner's own, or that of a stand-in, which holds it as
-//! a hint. A stand-in's copy counts towards W only in a sloppy quorum (Dynamo, section 4.6).
+//! rings. One durable copy fills a slot: the owner's own, or that of a fallback, which holds it as
+//! a hint. A fallback's copy counts towards W only in a sloppy quorum (Dynamo, section 4.6).
 //!
-//! 1. The write goes to every live owner, and to a stand-in for each owner that is down.
-//! 2. A slot whose node fails or is slow gets the next stand-in.
+//! 1. The write goes to every live owner, and to a fallback for each owner that is down.
+//! 2. A slot whose node fails or is slow gets the next fallback.
 //! 3. The client is answered once W slots of each ring count, or that has become impossible, or its
 //!    time is over. Nothing is undone, so a write that has failed may still have copies.
 //! 4. The write goes on for the empty slots. If a slot runs out of nodes or time, this node keeps a
 //!    hint for its owner (a *marker*), which does not count.
 //!
-//! Each ring gets its stand-ins by itself. So a node that has stored its copy for one ring may be
+//! Each ring gets its fallbacks by itself. So a node that has stored its copy for one ring may be
 //! asked again, to hold it as a hint for the other. It never has two open requests.
 //!
 //! A quorum by name adds a condition to step 3: see [`by_zone`].
@@ -73,7 +73,7 @@ const INLINE_CAPACITY: usize = 3;
 #[derive(Debug, Clone)]
 pub struct PutOp {
     me: NodeId,
-    /// Whether this node is itself a stand-in, and for which owner.
+    /// Whether this node is itself a fallback, and for which owner.
     local: LocalRole,
     mode: QuorumMode,
     /// The number of copies that each owner set needs.
@@ -82,7 +82,7 @@ pub struct PutOp {
     /// The number of owner sets.
     sets: usize,
     live: std::sync::Arc<std::collections::BTreeSet<NodeId>>,
-    stand_ins: Fallbacks,
+    fallbacks: Fallbacks,
     responded: bool,
     /// Whether the deadline has passed.
     ended: bool,
@@ -111,7 +111,7 @@ impl PutOp {
             slots,
             sets: plan.sets.len().min(2),
             live: plan.live,
-            stand_ins: plan.fallbacks,
+            fallbacks: plan.fallbacks,
             responded: false,
             ended: false,
             actions: VecDeque::new(),
@@ -126,7 +126,7 @@ impl PutOp {
         self
     }
 
-    /// Asks every live owner, and a stand-in for each one that counts as down.
+    /// Asks every live owner, and a fallback for each one that counts as down.
     pub fn start(&mut self) {
         for at in 0..self.slots.len() {
             let Slot { owner, sets, .. } = self.slots[at];
@@ -137,7 +137,7 @@ impl PutOp {
                 continue;
             }
             if self.local == LocalRole::HoldsFor(owner) {
-                let counts_in = match self.stand_ins.may_replace(self.me, owner) {
+                let counts_in = match self.fallbacks.may_replace(self.me, owner) {
                     true => sets & self.free_sets(self.me),
                     false => 0,
                 };
@@ -149,7 +149,7 @@ impl PutOp {
             }
         }
 
-        // Stand-ins are asked after all live owners. If they are too few, the first owners in ring
+        // Fallbacks are asked after all live owners. If they are too few, the first owners in ring
         // order get them.
         self.fill_slots();
         self.decide();
@@ -169,15 +169,15 @@ impl PutOp {
         };
 
         // A success frees the node to stand in for the other set.
-        let may_need_stand_ins = result.is_err() || self.sets > 1;
+        let may_need_fallbacks = result.is_err() || self.sets > 1;
         request.state = result.map_or_else(CopyState::Failed, |()| CopyState::Copied);
-        if may_need_stand_ins {
+        if may_need_fallbacks {
             self.fill_slots();
         }
         self.decide();
     }
 
-    /// Reports that replicas are slow. Each slot that still waits gets a stand-in as well.
+    /// Reports that replicas are slow. Each slot that still waits gets a fallback as well.
     pub fn on_slow(&mut self) {
         self.on_slow_except(|_| false);
     }
@@ -186,7 +186,7 @@ impl PutOp {
     /// time. Returns whether there is such a slot.
     #[doc(hidden)]
     pub fn on_slow_except(&mut self, has_time: impl Fn(NodeId) -> bool) -> bool {
-        // Stand-ins may run out, so the slot for which this node already holds a hint comes last.
+        // Fallbacks may run out, so the slot for which this node already holds a hint comes last.
         let mut order: SmallVec<usize, INLINE_CAPACITY> = (0..self.slots.len()).collect();
         order.sort_by_key(|at| self.local == LocalRole::HoldsFor(self.slots[*at].owner));
 
@@ -200,7 +200,7 @@ impl PutOp {
             if lacking != 0 && slot.asked.iter().any(is_awaited) {
                 spares_any = true;
             } else if slot.pending() && slot.owner != self.me {
-                self.ask_stand_ins(at, lacking);
+                self.ask_fallbacks(at, lacking);
             }
         }
 
@@ -252,7 +252,7 @@ impl PutOp {
         self.actions.push_back(PutAction::Send { to, hint_for });
     }
 
-    /// Asks stand-ins for the slots that lack a node. If none is left, this node keeps the hint.
+    /// Asks fallbacks for the slots that lack a node. If none is left, this node keeps the hint.
     fn fill_slots(&mut self) {
         for at in 0..self.slots.len() {
             let lacking = self.slots[at].sets_without(Request::may_be_copied);
@@ -260,17 +260,17 @@ impl PutOp {
                 continue;
             }
 
-            self.ask_stand_ins(at, lacking);
+            self.ask_fallbacks(at, lacking);
             if !self.slots[at].pending() && !self.slots[at].copied() {
                 self.keep_marker(at);
             }
         }
     }
 
-    /// Asks the next stand-in of each of these sets for a slot. That is usually one node.
-    fn ask_stand_ins(&mut self, at: usize, mut lacking: Sets) {
+    /// Asks the next fallback of each of these sets for a slot. That is usually one node.
+    fn ask_fallbacks(&mut self, at: usize, mut lacking: Sets) {
         while lacking != 0
-            && let Some(node) = self.next_stand_in(self.slots[at].owner, lacking)
+            && let Some(node) = self.next_fallback(self.slots[at].owner, lacking)
         {
             let sets = lacking & self.free_sets(node);
             self.ask(at, node, sets);
@@ -280,7 +280,7 @@ impl PutOp {
 
     /// Returns the next node that can stand in for `owner` in one of these sets. While a set lacks
     /// its W, the nodes with a copy for the other set come first, since they are surely reachable.
-    fn next_stand_in(&self, owner: NodeId, sets: Sets) -> Option<NodeId> {
+    fn next_fallback(&self, owner: NodeId, sets: Sets) -> Option<NodeId> {
         let is_short = |set: &usize| self.lacking(*set, Request::is_copied) > 0;
         let short: Sets = (0..self.sets).filter(is_short).map(Slot::bit).sum();
         let with_copy = self.reusable().filter(|node| {
@@ -288,12 +288,12 @@ impl PutOp {
                 && self.requests_to(*node).all(Request::is_copied)
         });
 
-        let unasked = self.stand_ins.ranked().iter().copied().filter(|node| {
+        let unasked = self.fallbacks.ranked().iter().copied().filter(|node| {
             self.requests_to(*node).next().is_none() && self.free_sets(*node) & sets != 0
         });
         with_copy
             .chain(unasked)
-            .find(|node| self.stand_ins.may_replace(*node, owner))
+            .find(|node| self.fallbacks.may_replace(*node, owner))
     }
 
     /// Returns the nodes that were asked for one set, and may be asked for the other when they
@@ -302,7 +302,7 @@ impl PutOp {
         let is_useful = self.sets > 1
             && self.mode == QuorumMode::Sloppy
             && !self.responded
-            && self.stand_ins.spans_sets();
+            && self.fallbacks.spans_sets();
         let requests = self.slots.iter().flat_map(|slot| &slot.asked);
         requests
             .filter(move |request| is_useful && request.may_be_copied())
@@ -316,7 +316,7 @@ impl PutOp {
 
     /// Returns the sets in which a node may stand in, and was not asked yet.
     fn free_sets(&self, node: NodeId) -> Sets {
-        let allowed = (0..self.sets).filter(|set| self.stand_ins.counts_in(*set, node));
+        let allowed = (0..self.sets).filter(|set| self.fallbacks.counts_in(*set, node));
         let allowed: Sets = allowed.map(Slot::bit).sum();
         self.requests_to(node)
             .fold(allowed, |free, request| free & !request.sets)
@@ -378,7 +378,7 @@ impl PutOp {
     /// Returns how many more slots of a set need a request that satisfies `is`.
     fn lacking(&self, set: usize, is: impl Fn(&Request) -> bool) -> usize {
         let in_all = self.needed[set].saturating_sub(self.count(set, &is));
-        let Some(view) = self.stand_ins.view_if(ZoneQuorum::EachZone) else {
+        let Some(view) = self.fallbacks.view_if(ZoneQuorum::EachZone) else {
             return in_all;
         };
 

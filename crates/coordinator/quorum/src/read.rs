@@ -1,19 +1,20 @@
 //! A quorum read as a pure state machine: events in, actions out.
 //!
-//! 1. It asks the first R *candidates*: the live owners, then the stand-ins if the read is sloppy,
+//! 1. It asks the first R *candidates*: the live owners, then the fallbacks if the read is sloppy,
 //!    then the owners that count as down. It asks one more whenever a node fails, has an answer
 //!    that does not count, or is slow (a hedge).
 //! 2. It answers the client with the merge of all values once R answers count. That of an owner
-//!    always counts; that of a stand-in only if it holds a hint for the key.
+//!    always counts; that of a fallback only if it holds a hint for the key.
 //! 3. When the last node has answered, or at the deadline, it repairs the owners whose answers lack
 //!    a part of the merge.
 //!
-//! A read that may [degrade](Degrade) also counts stand-ins without a hint, and may then miss any
-//! write. It counts stand-ins only when no more owners can answer: each has failed, counts as down,
+//! A read that may [degrade](Degrade) also counts fallbacks without a hint, and may then miss any
+//! write. It counts fallbacks only when no more owners can answer: each has failed, counts as down,
 //! or was silent until the call of `stop_waiting`.
 //!
 //! The writes that a [full](ReadOp::set_full) owner has refused may be on just one other owner and on
-//! stand-ins. So its answer counts only beside one that could have them, or beside those of all owners.
+//! fallbacks. So its answer counts only beside one that could have them, or beside those of all
+//! owners.
 //!
 //! Invariant: a successful read has merged the answers of at least R different nodes. A strict read
 //! with R + W > N therefore sees every acknowledged strict write.
@@ -67,7 +68,7 @@ pub enum ReadAction<V> {
     Ask {
         /// The node to ask.
         node: NodeId,
-        /// Whether it is asked as a stand-in, for a copy that it may hold for another node.
+        /// Whether it is asked as a fallback, for a copy that it may hold for another node.
         as_fallback: bool,
     },
     /// Answer the client.
@@ -131,7 +132,7 @@ pub struct ReadOp<V> {
     owner_refused: bool,
     full_owners: Vec<NodeId>,
     live_owners: Vec<NodeId>,
-    stand_ins: Fallbacks,
+    fallbacks: Fallbacks,
     down_owners: Vec<NodeId>,
     /// The candidates that were asked, in the order of the three lists above.
     asked: SmallVec<(NodeId, AnswerState<V>), 2>,
@@ -154,7 +155,7 @@ impl<V: Merge> ReadOp<V> {
             owner_refused: false,
             full_owners: Vec::new(),
             live_owners: plan.first,
-            stand_ins: plan.fallbacks,
+            fallbacks: plan.fallbacks,
             down_owners: plan.last,
             asked: SmallVec::new(),
             merged: None,
@@ -172,7 +173,7 @@ impl<V: Merge> ReadOp<V> {
         }
     }
 
-    /// Names the owners that refuse writes for lack of room, which stand-ins then take.
+    /// Names the owners that refuse writes for lack of room, which fallbacks then take.
     pub fn set_full(&mut self, owners: Vec<NodeId>) {
         self.full_owners = owners;
     }
@@ -224,7 +225,7 @@ impl<V: Merge> ReadOp<V> {
     /// Reports that nodes are still silent; for each tick of the caller's timer, the first one too.
     ///
     /// As [`on_slow`](Self::on_slow), but a read that may be degraded prepares for a network
-    /// partition: it asks all live owners, and N more stand-ins. If R nodes have answered without
+    /// partition: it asks all live owners, and N more fallbacks. If R nodes have answered without
     /// making a quorum, and the silent ones all count as down, it fails.
     pub fn on_silence(&mut self) {
         if self.responded || self.degrade == Degrade::Never {
@@ -232,7 +233,7 @@ impl<V: Merge> ReadOp<V> {
         }
 
         let awaits_live_node =
-            self.awaits(&self.live_owners) || self.awaits(self.stand_ins.ranked());
+            self.awaits(&self.live_owners) || self.awaits(self.fallbacks.ranked());
         if !awaits_live_node && self.answered().count() >= self.quorum {
             return self.respond();
         }
@@ -242,9 +243,9 @@ impl<V: Merge> ReadOp<V> {
         while self.ask_next() && self.asked.len() < wanted {}
     }
 
-    /// Returns whether stand-ins make up R, and the read only waits for better answers.
+    /// Returns whether fallbacks make up R, and the read only waits for better answers.
     pub fn is_answerable(&self) -> bool {
-        self.may_use_stand_ins()
+        self.may_use_fallbacks()
             && !self.responded
             && (self.counted() >= self.quorum || self.has_degraded_quorum())
     }
@@ -319,7 +320,7 @@ impl<V: Merge> ReadOp<V> {
     fn proceed(&mut self) {
         if !self.responded {
             let counted = self.counted();
-            let is_decided = match self.may_use_stand_ins() {
+            let is_decided = match self.may_use_fallbacks() {
                 true => self.has_best_answer(),
                 false => counted >= self.quorum,
             };
@@ -338,31 +339,31 @@ impl<V: Merge> ReadOp<V> {
     }
 
     /// Returns whether the read may be degraded, and has asked beyond the live owners.
-    fn may_use_stand_ins(&self) -> bool {
+    fn may_use_fallbacks(&self) -> bool {
         self.asked.len() > self.live_owners.len() && self.degrade != Degrade::Never
     }
 
     /// Returns whether there is a quorum, and no live node is likely to improve it.
     fn has_best_answer(&self) -> bool {
-        // A live owner may have writes that no stand-in has, so only R owners end the wait for it.
+        // A live owner may have writes that no fallback has, so only R owners end the wait for it.
         if self.awaits(&self.live_owners) {
             return self.owners_counted() >= self.quorum;
         }
 
         // A write has gone to the first N nodes that it could reach. A degraded read that has heard
         // fewer could miss a hint that is within reach.
-        let has_heard_stand_ins = self.answered().count() >= self.owners.len()
+        let has_heard_fallbacks = self.answered().count() >= self.owners.len()
             || self.asked.len() >= self.live_candidates();
-        let is_complete = has_heard_stand_ins && !self.awaits(self.stand_ins.ranked());
+        let is_complete = has_heard_fallbacks && !self.awaits(self.fallbacks.ranked());
 
         self.counted() >= self.quorum || is_complete && self.has_degraded_quorum()
     }
 
-    /// Returns whether R nodes have answered, stand-ins without a hint included, and [`Degrade`]
+    /// Returns whether R nodes have answered, fallbacks without a hint included, and [`Degrade`]
     /// allows their result.
     fn has_degraded_quorum(&self) -> bool {
         #[cfg(feature = "planted-bugs")]
-        if planted::is("empty-stand-in-ignored") {
+        if planted::is("empty-fallback-ignored") {
             return false;
         }
 
@@ -372,14 +373,14 @@ impl<V: Merge> ReadOp<V> {
             Degrade::Always => !self.owner_refused,
         };
 
-        // Each stand-in takes the place of one owner.
+        // Each fallback takes the place of one owner.
         let answers = self.answered().count().min(self.owners.len());
-        let has_stand_in = self.answered().count() > self.owners_answered();
-        answers >= self.quorum && has_stand_in && (may_be_empty || self.value().is_some())
+        let has_fallback = self.answered().count() > self.owners_answered();
+        answers >= self.quorum && has_fallback && (may_be_empty || self.value().is_some())
     }
 
     fn live_candidates(&self) -> usize {
-        self.live_owners.len() + self.stand_ins.ranked().len()
+        self.live_owners.len() + self.fallbacks.ranked().len()
     }
 
     /// Returns whether one of these nodes was asked, and is silent so far.
@@ -411,9 +412,9 @@ impl<V: Merge> ReadOp<V> {
         }
 
         let beyond = asked - self.live_owners.len();
-        let stand_ins = self.stand_ins.ranked();
-        let last = || self.down_owners.get(beyond - stand_ins.len());
-        stand_ins.get(beyond).or_else(last).copied()
+        let fallbacks = self.fallbacks.ranked();
+        let last = || self.down_owners.get(beyond - fallbacks.len());
+        fallbacks.get(beyond).or_else(last).copied()
     }
 
     fn pending(&self) -> usize {
@@ -453,7 +454,7 @@ impl<V: Merge> ReadOp<V> {
     fn counted(&self) -> usize {
         let owners = self.owners_counted();
 
-        // A stand-in replaces one missing owner, so at most N answers count. Two stand-ins count as
+        // A fallback replaces one missing owner, so at most N answers count. Two fallbacks count as
         // two even if their hints are for the same owner.
         let holders = match self.mode {
             QuorumMode::Strict => 0,

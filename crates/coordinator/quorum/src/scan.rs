@@ -20,7 +20,7 @@ pub struct ScanAsk {
     pub node: NodeId,
     /// The partitions that it should read, in the order of the scan; at least one.
     pub partitions: Vec<PartitionId>,
-    /// Whether the node is asked as a stand-in, for what it holds for the owners.
+    /// Whether the node is asked as a fallback, for what it holds for the owners.
     pub as_fallback: bool,
 }
 

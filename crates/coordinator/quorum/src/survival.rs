@@ -41,7 +41,7 @@ pub enum Rule {
         read: Quorum,
         /// W.
         write: Quorum,
-        /// Whether stand-ins count.
+        /// Whether fallbacks count.
         mode: QuorumMode,
     },
 }
@@ -58,7 +58,7 @@ pub struct Loss<T = bool> {
     pub stops_writes: T,
     /// The replicas in the zone make W, so a write may be acknowledged before it has left the zone.
     pub loses_writes: T,
-    /// The zone makes W only with its stand-ins, which count while other replicas are unreachable
+    /// The zone makes W only with its fallbacks, which count while other replicas are unreachable
     /// or slow.
     pub loses_hinted_writes: T,
 }
@@ -108,15 +108,15 @@ struct Site {
     /// The replicas that are up.
     live: usize,
     /// Other members that are up, counted as far as they can matter.
-    stand_ins: usize,
+    fallbacks: usize,
 }
 
 impl Site {
-    /// Returns the site after so many of its replicas and stand-ins have stopped.
-    fn without(self, replicas: usize, stand_ins: usize) -> Self {
+    /// Returns the site after so many of its replicas and fallbacks have stopped.
+    fn without(self, replicas: usize, fallbacks: usize) -> Self {
         Self {
             live: self.live.saturating_sub(replicas),
-            stand_ins: self.stand_ins.saturating_sub(stand_ins),
+            fallbacks: self.fallbacks.saturating_sub(fallbacks),
             ..self
         }
     }
@@ -243,8 +243,8 @@ impl<'a> Survival<'a> {
         for (spread, site, partitions) in self.groups(&member.zone) {
             let own = site.and_then(|site| owned.get(spread)?.get(&site).copied());
             let own = own.unwrap_or(0);
-            let effects = |replicas, stand_ins| {
-                let left = changed(spread, site, |site| site.without(replicas, stand_ins));
+            let effects = |replicas, fallbacks| {
+                let left = changed(spread, site, |site| site.without(replicas, fallbacks));
                 self.requests(&left, self.live.len() - 1, rule)
             };
             add(&mut total, effects(1, 0), own);
@@ -272,7 +272,7 @@ impl<'a> Survival<'a> {
     fn zone_loss(&self, zone: &Zone, spread: &Spread, site: Option<Site>, rule: Rule) -> Loss {
         let share = self.zones.get(zone);
         let (members, live) = share.map_or((0, 0), |share| (share.members, share.live));
-        let left = changed(spread, site, |site| site.without(site.live, site.stand_ins));
+        let left = changed(spread, site, |site| site.without(site.live, site.fallbacks));
         let requests = self.requests(&left, self.live.len() - live, rule);
 
         let total = replicas_in(spread);
@@ -309,7 +309,7 @@ impl<'a> Survival<'a> {
         let (read, write, mode) = rule.quorums(total);
         let replicas: usize = spread.iter().map(|site| site.live).sum();
 
-        // Each stand-in takes the place of one replica.
+        // Each fallback takes the place of one replica.
         let is_sloppy = mode == QuorumMode::Sloppy;
         let nodes = if is_sloppy {
             members_up.min(total)
@@ -317,12 +317,12 @@ impl<'a> Survival<'a> {
             replicas
         };
         let has_majority = |site: &Site| {
-            let stand_ins = if is_sloppy { site.stand_ins } else { 0 };
-            site.live + stand_ins >= majority(site.replicas)
+            let fallbacks = if is_sloppy { site.fallbacks } else { 0 };
+            site.live + fallbacks >= majority(site.replicas)
         };
 
         // `local` needs the most copies in the remaining zone with the most replicas.
-        let remaining = spread.iter().filter(|site| site.live + site.stand_ins > 0);
+        let remaining = spread.iter().filter(|site| site.live + site.fallbacks > 0);
         let most = remaining.map(|site| site.replicas).max().unwrap_or(0);
         let suffice = |quorum, copies: usize| match quorum {
             Quorum::Copies(needed) => copies >= needed,
@@ -352,7 +352,7 @@ impl<'a> Survival<'a> {
                 replicas,
                 live,
                 // One of them may be the node that stops.
-                stand_ins: (members_up - live).min(replicas + 1),
+                fallbacks: (members_up - live).min(replicas + 1),
             };
             (zone, site)
         };

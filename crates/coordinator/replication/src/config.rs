@@ -23,9 +23,10 @@ pub struct Config {
     /// Greatest timeout that a request may have. Default: 60 s.
     pub timeout_max: Duration,
     /// Time without an answer after which another node is asked as well: the next replica for a
-    /// read, a stand-in for a write. After twice this time, a `put` that was answered leaves a hint
+    /// read, a fallback for a write. After twice this time, a `put` that was answered leaves a hint
     /// instead. The default of 200 ms hides one stalled replica, and does not double the traffic of
-    /// a busy cluster. A node of another zone has three times as long before a stand-in replaces it.
+    /// a busy cluster. A node of another zone has three times as long before a fallback replaces
+    /// it.
     pub slow_after: Duration,
     /// Greatest number of requests in progress. Further ones are refused as overloaded. Default:
     /// 4,096.
@@ -123,8 +124,8 @@ impl Options {
         Self { quorum, ..self }
     }
 
-    /// Counts a stand-in for a replica that is not reachable. More requests succeed, but a read can
-    /// miss an acknowledged write until the stand-in has delivered it.
+    /// Counts a fallback for a replica that is not reachable. More requests succeed, but a read can
+    /// miss an acknowledged write until the fallback has delivered it.
     #[must_use]
     pub fn sloppy(self) -> Self {
         let mode = QuorumMode::Sloppy;

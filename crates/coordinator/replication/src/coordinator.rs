@@ -145,8 +145,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         }
     }
 
-    /// Returns whether distance may explain the silence of a node, so that no stand-in should
-    /// replace it yet. A caller that waits until `deadline` keeps time for the stand-ins.
+    /// Returns whether distance may explain the silence of a node, so that no fallback should
+    /// replace it yet. A caller that waits until `deadline` keeps time for the fallbacks.
     fn is_merely_far(
         &self,
         view: &View,

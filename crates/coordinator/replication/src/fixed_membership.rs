@@ -12,7 +12,7 @@ const PARTITIONS: u32 = 1024;
 /// A [`Membership`] from a list of names, which must be the same on all nodes. A node with another
 /// list is refused.
 ///
-/// It detects no failures: each request tries all its replicas, and turns to a stand-in after an
+/// It detects no failures: each request tries all its replicas, and turns to a fallback after an
 /// error or [`Config::slow_after`](crate::Config::slow_after).
 #[derive(Clone)]
 pub struct FixedMembership {

@@ -204,7 +204,7 @@ fn check_read<K: Key>(view: &View, read: &Read<&K>) -> Result<(), ReplicaError> 
         return Err(Refusal::NotOwner.into());
     }
 
-    // Only owners are refilled, so a stand-in would refuse for ever.
+    // Only owners are refilled, so a fallback would refuse for ever.
     if read.as_fallback && !view.stores(view.me, token) {
         return Ok(());
     }

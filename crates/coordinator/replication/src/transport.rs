@@ -109,7 +109,7 @@ pub struct Read<K> {
     pub to: Option<NodeId>,
     /// The key.
     pub key: K,
-    /// Whether the receiver is asked as a stand-in, for a copy that it may hold for another node.
+    /// Whether the receiver is asked as a fallback, for a copy that it may hold for another node.
     pub as_fallback: bool,
     /// Hash of the sender's own copy, if its store keeps hashes. An equal copy need not be sent
     /// back, as with `If-None-Match` in HTTP.

@@ -2,7 +2,7 @@
 //!
 //! 1. The write goes to one live owner. If that fails or is silent, the next one gets the same
 //!    write, and after the last one this node coordinates it. It does not if all owners are full:
-//!    they go on answering reads, which would never look for the write on stand-ins.
+//!    they go on answering reads, which would never look for the write on fallbacks.
 //! 2. Silent attempts stay open, and the first success is the answer. An error that every node
 //!    would give, such as an invalid request, stops further attempts.
 //! 3. Without a success, the outcome is unknown if any attempt may have been applied.

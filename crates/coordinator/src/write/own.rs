@@ -199,7 +199,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         }
     }
 
-    /// Returns whether this node's copy counts in reads. The copy of a stand-in or of an incomplete
+    /// Returns whether this node's copy counts in reads. The copy of a fallback or of an incomplete
     /// new owner may lack acknowledged writes.
     fn own_copy_counts(&self, key: &ObjectKey) -> bool {
         let view = self.shared.membership.view();

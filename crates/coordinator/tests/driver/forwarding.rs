@@ -65,7 +65,7 @@ async fn a_write_without_a_key_succeeds_under_all_faults_of_the_owners() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_stand_ins_are_replaced_too() {
+async fn silent_fallbacks_are_replaced_too() {
     let (cluster, ranking) = cluster(8);
     for node in &ranking[1..7] {
         cluster.fault(*node, Some(Fault::Stalled));

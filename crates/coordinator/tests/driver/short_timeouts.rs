@@ -79,7 +79,7 @@ async fn a_stalled_replica_of_another_zone_is_only_suspected_until_it_had_more_t
     assert!(cluster.suspects(owners[0], owners[1]));
     assert_eq!(cluster.misses_reported(owners[0]), 0);
 
-    // No stand-in can end a strict write before its timeout.
+    // No fallback can end a strict write before its timeout.
     let mut patient = hasty_put(3);
     patient.options.mode = QuorumMode::Strict;
     patient.options.timeout = Some(3 * config.slow_after);

@@ -4,7 +4,7 @@
 //! A pass scans the unowned ranges page by page, and is repeated until every object was
 //! accepted. It leaves objects with a hint to hinted handoff.
 //!
-//! Invariant: a copy is deleted only if each owner, or a stand-in for it, has synced exactly its
+//! Invariant: a copy is deleted only if each owner, or a fallback for it, has synced exactly its
 //! state. It may be the only copy of a write.
 
 use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 //!
 //! [`Delivery`] decides which target gets the next batch, and when; this module sends it. Hints
 //! that are too old go to the other owners of the key instead. A node that has left the ring gives
-//! its hints to stand-ins.
+//! its hints to fallbacks.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -125,7 +125,7 @@ fn reachable(repair: &Repair) -> Vec<NodeId> {
     let view = repair.cluster.view();
     let serves = |target: &NodeId| {
         view.live.contains(target)
-            || !view.has_member(repair.me) && Handover::new(repair, &view).uses_stand_ins()
+            || !view.has_member(repair.me) && Handover::new(repair, &view).uses_fallbacks()
             || !view.has_member(*target)
             || is_aged(repair, *target)
     };
@@ -167,8 +167,8 @@ async fn deliver(
 
     let (guard, view) = repair.cluster.begin();
     let mut handover = Handover::new(repair, &view);
-    if handover.uses_stand_ins() && handover.away.contains(&target) {
-        // All owners get the entry too, since the stand-in may be the holder of its other copy.
+    if handover.uses_fallbacks() && handover.away.contains(&target) {
+        // All owners get the entry too, since the fallback may be the holder of its other copy.
         let owners = |token| view.write_owners(token);
         return deliver_page(repair, &handover, retries, &job, &limits, owners).await;
     }
@@ -350,13 +350,13 @@ mod tests {
             let members = ids().map(|id| Member::new(id).with_zone(zone_of(id).as_str()));
             let ring = Arc::new(PartitionRing::new(8, replicas, members).unwrap());
 
-            // The target is an owner in the zone with the fewest, and has a stand-in of that zone.
+            // The target is an owner in the zone with the fewest, and has a fallback of that zone.
             let owners = ring.owners(Token(0)).to_vec();
             let near = |id| owners.iter().filter(move |it| zone_of(**it) == zone_of(id));
             let target = *owners.iter().min_by_key(|id| near(**id).count()).unwrap();
-            let stand_in = ids().find(|id| !owners.contains(id) && zone_of(*id) == zone_of(target));
+            let fallback = ids().find(|id| !owners.contains(id) && zone_of(*id) == zone_of(target));
 
-            let view = View::fixed(stand_in.unwrap(), ring);
+            let view = View::fixed(fallback.unwrap(), ring);
             let recipients = others(&view, target, Token(0), 2);
             assert_eq!(
                 recipients == [target],

@@ -28,7 +28,7 @@ pub struct ItemScan {
     /// States that the sender has, so that they need not be sent.
     pub known: Vec<StateHash>,
     /// Whether an incomplete copy of the receiver helps too: the sender repairs its own, or asks
-    /// the receiver as a stand-in.
+    /// the receiver as a fallback.
     pub repair: bool,
 }
 
@@ -112,12 +112,12 @@ pub fn scan_for_repair(
     let token = scan.key.token();
     let partition = ring.partition_of(token);
 
-    // A sender with the same ring knows that this node is no owner, and takes it for a stand-in.
-    let is_stand_in = fence.number == view.fence.number && !ring.owns(view.me, partition);
-    if !is_stand_in {
+    // A sender with the same ring knows that this node is no owner, and takes it for a fallback.
+    let is_fallback = fence.number == view.fence.number && !ring.owns(view.me, partition);
+    if !is_fallback {
         check_may_answer(view, ring.range_of(partition), is_recovering)?;
     } else if view.stores(view.me, token) {
-        // Only owners are refilled, so any other stand-in would refuse for ever.
+        // Only owners are refilled, so any other fallback would refuse for ever.
         view.check_recovered(partition)?;
     }
 

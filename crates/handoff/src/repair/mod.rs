@@ -11,7 +11,7 @@
 //!
 //! [`Repair::run`] does the first four. Your membership change calls [`Repair::transfer`].
 //!
-//! Invariant: replicas only merge. A copy is deleted only when each of its owners, or a stand-in
+//! Invariant: replicas only merge. A copy is deleted only when each of its owners, or a fallback
 //! for it, has synced exactly that state.
 //!
 //! # Adding repair to a store

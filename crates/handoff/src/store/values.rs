@@ -35,8 +35,8 @@ impl Versions {
 
 /// Bytes. Each method fails with [`Error::Request`].
 impl<T: Transport> Store<T> {
-    /// Reads the siblings of a key from a quorum. Stand-ins make up for owners that are down, if one
-    /// of the nodes owns the key or has a copy.
+    /// Reads the siblings of a key from a quorum. Fallbacks make up for owners that are down, if
+    /// one of the nodes owns the key or has a copy.
     pub async fn read(&self, key: impl AsRef<[u8]>) -> Result<Versions, Error> {
         self.read_from(self.key(key.as_ref())?, Degrade::IfInformed)
             .await

@@ -75,7 +75,7 @@ pub struct KeyspaceSettings {
     pub redis_siblings: bool,
     /// Quota of requests a second, for all nodes together.
     pub requests_per_second: Option<NonZeroU64>,
-    /// Stand-ins never count, whatever a request says.
+    /// Fallbacks never count, whatever a request says.
     pub strict: bool,
     /// Every value expires within these seconds, so tombstones are kept for no longer. It stays so
     /// until a drop.

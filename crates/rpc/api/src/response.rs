@@ -41,7 +41,7 @@ pub struct Values {
     pub answers: Vec<Answer>,
     /// The node that coordinated.
     pub coordinator: NodeId,
-    /// Whether too few replicas have answered the read, so that stand-ins without a copy made up
+    /// Whether too few replicas have answered the read, so that fallbacks without a copy made up
     /// its quorum. The key may have later values. For a write: the same of the read before it.
     pub degraded: bool,
     /// Whether the last writer wins in the keyspace, so that a write also replaces unseen values.

@@ -65,7 +65,7 @@ pub struct GetResponse {
     /// In a linearizable keyspace: the version of the key, or 0 if it does not exist.
     #[prost(uint64, optional, tag = "7")]
     pub version: ::core::option::Option<u64>,
-    /// Whether stand-ins without a copy made up the quorum, so that values may be missing or out of
+    /// Whether fallbacks without a copy made up the quorum, so that values may be missing or out of
     /// date. Where the last writer wins, a write after such a read replaces the missing values too.
     /// A strict read is never degraded.
     #[prost(bool, tag = "8")]
@@ -308,7 +308,7 @@ pub struct Answer {
     /// The role or result of the node.
     #[prost(enumeration = "AnswerKind", tag = "2")]
     pub kind: i32,
-    /// The replica that a stand-in represents, 16 hexadecimal digits; otherwise empty.
+    /// The replica that a fallback represents, 16 hexadecimal digits; otherwise empty.
     #[prost(string, tag = "3")]
     pub stands_for: ::prost::alloc::string::String,
     /// Why it failed; otherwise empty.
@@ -488,7 +488,7 @@ pub struct RangeResponse {
     /// Start of the next page: send it as `from`, or as `to` if `reverse` is set. Empty at the end.
     #[prost(bytes = "bytes", tag = "2")]
     pub next: ::prost::bytes::Bytes,
-    /// Whether stand-ins made up the quorum, so that items may be missing or out of date.
+    /// Whether fallbacks made up the quorum, so that items may be missing or out of date.
     #[prost(bool, tag = "3")]
     pub degraded: bool,
 }
@@ -648,7 +648,7 @@ pub struct Failure {
 pub enum QuorumMode {
     /// The default: sloppy.
     Unspecified = 0,
-    /// Stand-ins for unreachable replicas count too.
+    /// Fallbacks for unreachable replicas count too.
     Sloppy = 1,
     /// Only the replicas of the key count.
     Strict = 2,
@@ -685,7 +685,7 @@ pub enum AnswerKind {
     Replica = 1,
     /// It stored a hint for an unreachable replica.
     Holder = 2,
-    /// It is a stand-in, and answered with its hints.
+    /// It is a fallback, and answered with its hints.
     Fallback = 3,
     /// It failed or refused.
     Failed = 4,
@@ -2360,7 +2360,7 @@ pub struct KeyLocation {
     /// The replicas in the ring of the open change; empty if there is none.
     #[prost(string, repeated, tag = "4")]
     pub next_owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The stand-ins for unreachable replicas, in order.
+    /// The fallbacks for unreachable replicas, in order.
     #[prost(string, repeated, tag = "5")]
     pub fallbacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -4456,7 +4456,7 @@ pub struct CrdtRequest {
     /// R, and for a write also W: 1 to N. By default those of the keyspace, or else of the node.
     #[prost(uint32, optional, tag = "4")]
     pub quorum: ::core::option::Option<u32>,
-    /// Whether stand-ins count.
+    /// Whether fallbacks count.
     #[prost(enumeration = "QuorumMode", tag = "5")]
     pub mode: i32,
     /// Longest wait in milliseconds; by default the deadline of the call, or else that of the node.
@@ -5274,7 +5274,7 @@ pub struct DeleteKeyRequest {
     /// R and W: 1 to N. By default those of the keyspace, or else of the node.
     #[prost(uint32, optional, tag = "5")]
     pub quorum: ::core::option::Option<u32>,
-    /// Whether stand-ins count. For items they never do.
+    /// Whether fallbacks count. For items they never do.
     #[prost(enumeration = "QuorumMode", tag = "6")]
     pub mode: i32,
     /// Longest wait in milliseconds; by default the deadline of the call, or else that of the node.
@@ -5313,7 +5313,7 @@ pub struct Reply {
     /// The id of the call.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Whether stand-ins without a copy made up the quorum of a read, so that values or items may be
+    /// Whether fallbacks without a copy made up the quorum of a read, so that values or items may be
     /// missing or out of date. For a write: the same of the read before it.
     #[prost(bool, tag = "2")]
     pub degraded: bool,

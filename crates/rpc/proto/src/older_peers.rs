@@ -10,7 +10,7 @@ pub(crate) const NO_COPY: &str = "has no copy";
 /// The end of the error of a store whose record is damaged.
 const DAMAGED: &str = ": repair it from another replica";
 
-/// Returns whether a stand-in has answered without a copy of the key.
+/// Returns whether a fallback has answered without a copy of the key.
 pub(crate) fn has_no_copy(answer: &pb::Answer) -> bool {
     answer.reason == NO_COPY
 }

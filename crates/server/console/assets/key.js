@@ -31,10 +31,10 @@ function sibling({ now_ms }, value, form, action) {
 /** @type {(cluster: Cluster, copy: Copy, all: Copy[]) => Child} */
 function verdict(cluster, { role, behind, failure }, all) {
   if (failure !== null) {
-    const isHinted = all.some((copy) => copy.role === "stand-in");
-    return [badge("bad", "no answer"), " ", note(isHinted ? "behind: a stand-in keeps a write for it" : failure)];
+    const isHinted = all.some((copy) => copy.role === "fallback");
+    return [badge("bad", "no answer"), " ", note(isHinted ? "behind: a fallback keeps a write for it" : failure)];
   }
-  if (role === "stand-in") return [badge("plain", "hint"), " ", note("kept for a replica that is unreachable")];
+  if (role === "fallback") return [badge("plain", "hint"), " ", note("kept for a replica that is unreachable")];
   if (behind.length === 0) return badge("good", "current");
   return [badge("warn", "behind"), " ", note(`lacks a write that ${names(cluster, behind)} ${behind.length > 1 ? "have" : "has"}`)];
 }

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use crate::cluster::method;
 use crate::{Cluster, Error};
 
-/// Returns the place of a key on the ring, and the copy of each owner and of each stand-in that has one.
-/// Unlike a read, this repairs none.
+/// Returns the place of a key on the ring, and the copy of each owner and of each fallback that has
+/// one. Unlike a read, this repairs none.
 pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Result<Value, Error> {
     let locate = Some(pb::KeyLocator {
         keyspace: request.keyspace.clone(),
@@ -29,7 +29,7 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
         ("owner", &place.owners[..]),
         ("next owner", &place.next_owners),
         (
-            "stand-in",
+            "fallback",
             &place.fallbacks[..place.fallbacks.len().min(2 * place.owners.len())],
         ),
     ];
@@ -60,7 +60,7 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
     for (at, answer) in answers.into_iter().enumerate() {
         if let Err(error @ (Error::Denied(_) | Error::Refused(_))) = answer {
             return Err(error);
-        } else if named[at] == "stand-in" && seen[at].as_ref().is_none_or(CausalContext::is_empty) {
+        } else if named[at] == "fallback" && seen[at].as_ref().is_none_or(CausalContext::is_empty) {
             continue;
         }
         let ahead = asked

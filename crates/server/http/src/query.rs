@@ -19,7 +19,7 @@ pub(crate) fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Problem> {
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Mode {
-    /// Stand-ins for unreachable replicas count too.
+    /// Fallbacks for unreachable replicas count too.
     #[default]
     Sloppy,
     /// Only the replicas of the key.

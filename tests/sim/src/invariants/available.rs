@@ -27,7 +27,7 @@ const DOWN_MAX: usize = 2;
 /// The owners that a call needs among the nodes of its quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Needs {
-    /// Stand-ins are enough.
+    /// Fallbacks are enough.
     AnyNodes,
     /// A degraded read is enough. It may fail beside an owner that cannot tell what it has.
     AnOwner,

@@ -12,7 +12,7 @@
 //! | `repeated_writes_are_one` | a repeat does not bring a replaced write back |
 //! | `in_order` | where the last writer wins, no late attempt undoes a later write |
 //! | `available` | a call succeeds if its node reaches enough healthy nodes |
-//! | `not_found_needs_an_owner` | stand-ins without a copy never make a key missing |
+//! | `not_found_needs_an_owner` | fallbacks without a copy never make a key missing |
 //! | `dots_are_issued_once` | a dot names one write |
 //! | `replicas_converge` | the owners of a key end with equal copies, other nodes with none |
 //! | `nothing_is_left` | no hint, operation or task outlives the work |

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn empty_stand_ins_alone_prove_nothing() {
+    fn empty_fallbacks_alone_prove_nothing() {
         let answer = |kind: AnswerKind| Answer {
             kind: kind.into(),
             ..Answer::default()

@@ -2,7 +2,7 @@
 //! W owners durably have each strict write, or one that replaced it. So a transfer that skips a key
 //! or ends too early shows here, before a read misses the key.
 //!
-//! Sloppy writes may be at stand-ins, and are left to `acknowledged_copies_stay_durable`. Nothing
+//! Sloppy writes may be at fallbacks, and are left to `acknowledged_copies_stay_durable`. Nothing
 //! is demanded while the data of a lost disk is restored. Once a change has left a node behind, an
 //! owner may lack a write while it refuses reads, and W must be a majority.
 

@@ -165,7 +165,7 @@ impl<'a> Case<'a> {
         Limit::LostDisks.when(!self.world.has_all_disks_since(self.request.began))
     }
 
-    /// Returns whether a stand-in has given its copy to the other replicas, since its hint was old.
+    /// Returns whether a fallback has given its copy to the other replicas, since its hint was old.
     fn has_old_hint(&self, dot: Dot) -> bool {
         let id_at = |place| self.world.host(place, |host| host.id);
         let has_passed_it_on = |answer: &Answer| {

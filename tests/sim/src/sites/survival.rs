@@ -27,10 +27,10 @@ fn safe_writes_are_elsewhere(case: &Case<'_>) {
         let mut claims = case.rings.values().map(|ring| claim(case, &**ring, &zone));
         if claims.all(|loss| !loss.loses_writes && !loss.loses_hinted_writes) {
             let is_elsewhere = copies.iter().any(|other| *other != zone);
-            let has_stand_ins = !case.request.strict && exchanges_members(case, &zone);
+            let has_fallbacks = !case.request.strict && exchanges_members(case, &zone);
             let excuse = case
                 .excuse_for_copies()
-                .or(Limit::TwoRingsInZone.when(has_stand_ins));
+                .or(Limit::TwoRingsInZone.when(has_fallbacks));
             case.demand("safe_writes_are_elsewhere", excuse, is_elsewhere);
         }
     }

@@ -506,10 +506,10 @@ async fn a_late_copy_of_a_cleared_keyspace_is_deleted_too() {
 
 /// The emptied node is no owner, so it is never refilled. It must still say that it has no copy.
 #[tokio::test(start_paused = true)]
-async fn a_watch_goes_on_after_a_stand_in_has_lost_the_only_copy() {
-    const STAND_IN: usize = 3;
+async fn a_watch_goes_on_after_a_fallback_has_lost_the_only_copy() {
+    const FALLBACK: usize = 3;
     let cluster = Cluster::form(4, &[]).await;
-    let view = cluster.node(STAND_IN).view();
+    let view = cluster.node(FALLBACK).view();
     let key = key_where(|key| !view.stores(view.me, key.token()));
     let watch = async |place: usize, token: bytes::Bytes| {
         let mut watch = Watch::new(Get::default(), token);
@@ -525,15 +525,15 @@ async fn a_watch_goes_on_after_a_stand_in_has_lost_the_only_copy() {
 
     // The write lacks its quorum, but the watcher sees it.
     let world = &cluster.world;
-    world.network(|network| network.isolate(&[STAND_IN]));
-    cluster.try_put(STAND_IN, &key).await.unwrap_err();
-    assert!(cluster.record(STAND_IN, &key).is_some());
-    let seen = watch(STAND_IN, bytes::Bytes::new()).await;
+    world.network(|network| network.isolate(&[FALLBACK]));
+    cluster.try_put(FALLBACK, &key).await.unwrap_err();
+    assert!(cluster.record(FALLBACK, &key).is_some());
+    let seen = watch(FALLBACK, bytes::Bytes::new()).await;
 
-    cluster.kill(STAND_IN);
-    world.host(STAND_IN, |host| host.empty_disk());
+    cluster.kill(FALLBACK);
+    world.host(FALLBACK, |host| host.empty_disk());
     world.network(|network| network.isolate(&[]));
-    world.start(STAND_IN).unwrap();
+    world.start(FALLBACK).unwrap();
     cluster.rest().await;
 
     let next = watch(0, seen.token).await;

@@ -29,7 +29,7 @@ impl PutOp {
     /// owner there may still answer in time. Even short of a majority its copy is worth the wait,
     /// since the reads of this zone ask it first.
     pub(super) fn awaits_own_zone(&self) -> bool {
-        let Some(view) = self.stand_ins.view_if(ZoneQuorum::Local) else {
+        let Some(view) = self.fallbacks.view_if(ZoneQuorum::Local) else {
             return false;
         };
         #[cfg(feature = "planted-bugs")]
@@ -67,7 +67,7 @@ impl PutOp {
     /// Names the zone by which an `each-zone` write has failed: one that cannot get its majority,
     /// or else one that has not got it in time.
     pub(super) fn missed_zone(&self) -> Option<Answer> {
-        let view = self.stand_ins.view_if(ZoneQuorum::EachZone)?;
+        let view = self.fallbacks.view_if(ZoneQuorum::EachZone)?;
         let first = |is: fn(&Request) -> bool| {
             (0..self.sets).find_map(|set| {
                 let zone = self.shortages(view, set, is).next()?.zone;

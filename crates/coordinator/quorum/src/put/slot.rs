@@ -13,7 +13,7 @@ pub(super) struct Slot {
     pub(super) owner: NodeId,
     /// The sets that have this owner.
     pub(super) sets: Sets,
-    /// The requests for this copy: to the owner, its stand-ins, or both.
+    /// The requests for this copy: to the owner, its fallbacks, or both.
     pub(super) asked: SmallVec<Request, 1>,
     /// Whether this node keeps a hint for the owner, as a last resort.
     pub(super) marker_kept: bool,

@@ -9,7 +9,7 @@ use dynamokv_quorum::{
 use crate::tier::by_tier;
 
 const OWNERS: [u64; 3] = [1, 2, 3];
-const STAND_INS: [u64; 2] = [4, 5];
+const FALLBACKS: [u64; 2] = [4, 5];
 
 /// The copy of a node is its number.
 type Value = BTreeSet<u64>;
@@ -40,7 +40,7 @@ impl World {
         let mut op = ReadOp::new(ReadPlan {
             me: NodeId(5),
             first: ids(&OWNERS[..live]),
-            fallbacks: ids(&STAND_INS).into(),
+            fallbacks: ids(&FALLBACKS).into(),
             last: ids(&OWNERS[live..]),
             owners: ids(&OWNERS),
             quorum,
@@ -80,14 +80,14 @@ impl World {
     }
 
     fn has_full_quorum(&self) -> bool {
-        self.answers(&OWNERS) + self.count(&STAND_INS, Node::HasCopy) >= self.quorum
+        self.answers(&OWNERS) + self.count(&FALLBACKS, Node::HasCopy) >= self.quorum
     }
 
     fn has_quorum(&self) -> bool {
         let may_find_nothing = self.count(&OWNERS, Node::Refuses) == 0
             && (self.answers(&OWNERS) > 0 || self.degrade == Degrade::Always);
         let is_informed = may_find_nothing || !self.all(Node::HasCopy).is_empty();
-        let answers = self.answers(&OWNERS) + self.answers(&STAND_INS);
+        let answers = self.answers(&OWNERS) + self.answers(&FALLBACKS);
 
         self.has_full_quorum() || is_informed && answers >= self.quorum
     }
@@ -100,7 +100,7 @@ impl World {
 
         if !self.has_stopped_waiting && self.answers(&OWNERS) < self.quorum {
             assert!(self.has_heard(self.live_owners), "too early: {self:?}");
-            assert!(verdict.reached || self.has_heard(&STAND_INS), "{self:?}");
+            assert!(verdict.reached || self.has_heard(&FALLBACKS), "{self:?}");
         }
         if verdict.reached {
             assert_eq!(verdict.value.unwrap_or_default(), self.all(Node::HasCopy));
@@ -112,7 +112,7 @@ impl World {
 
         let copy = Found::Copy {
             value: Some(Value::from([node])),
-            held: STAND_INS.contains(&node),
+            held: FALLBACKS.contains(&node),
             hash: None,
         };
         match is {
@@ -137,7 +137,7 @@ impl World {
 
         assert!(!self.has_stopped_waiting && self.answers(&OWNERS) < self.quorum);
         assert_eq!(self.op.is_answerable(), self.has_quorum(), "{self:?}");
-        let has_heard_all = self.has_heard(self.live_owners) && self.has_heard(&STAND_INS);
+        let has_heard_all = self.has_heard(self.live_owners) && self.has_heard(&FALLBACKS);
         assert!(!(has_heard_all && self.has_quorum()), "too late: {self:?}");
 
         if !seen.insert(format!("{self:?}")) {

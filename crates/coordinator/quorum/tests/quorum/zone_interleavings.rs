@@ -74,9 +74,9 @@ impl WriteCase {
     /// Returns the number of these owners that have a copy, each on a node of its own.
     fn filled(&self, owners: &[NodeId], seen: &Observed) -> usize {
         let counts = |(holder, owner): &&(NodeId, NodeId)| {
-            let may_stand_in = self.mode == QuorumMode::Sloppy
+            let may_be_fallback = self.mode == QuorumMode::Sloppy
                 && (self.quorum == Local || zone(*holder) == zone(*owner));
-            owners.contains(owner) && (holder == owner || may_stand_in)
+            owners.contains(owner) && (holder == owner || may_be_fallback)
         };
         let (holders, filled): (BTreeSet<_>, BTreeSet<_>) =
             seen.copies.iter().filter(counts).copied().unzip();
@@ -108,7 +108,7 @@ impl WriteCase {
         let is_due = self.has_enough(&seen) && !self.must_wait(&seen);
         assert!(is_due || applied != Some(true), "early: {op:?}");
 
-        // A message does not tell for which of two rings a stand-in counts.
+        // A message does not tell for which of two rings a fallback counts.
         let is_exact = self.sets.len() == 1 || seen.copies.iter().all(|(at, of)| at == of);
         assert!(
             !is_exact || !is_due || applied == Some(true),

@@ -50,7 +50,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         owners.sort_by_key(|node| self.membership.is_avoided(*node));
     }
 
-    /// Returns the owners whose writes go to stand-ins for lack of room.
+    /// Returns the owners whose writes go to fallbacks for lack of room.
     pub(super) fn full_owners(
         &self,
         view: &View,
@@ -58,10 +58,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         mode: QuorumMode,
     ) -> Vec<NodeId> {
         let is_full = |owner: &NodeId| self.membership.is_full(*owner);
-        let has_stand_ins =
+        let has_fallbacks =
             || mode == QuorumMode::Sloppy && view.read_ring().members().len() > owners.len();
 
-        if !owners.iter().any(is_full) || !has_stand_ins() {
+        if !owners.iter().any(is_full) || !has_fallbacks() {
             return Vec::new();
         }
         owners.iter().copied().filter(is_full).collect()

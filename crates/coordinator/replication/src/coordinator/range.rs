@@ -29,7 +29,7 @@ impl Merge for NotEmpty {
 }
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
-    /// As [`scan`](Self::scan) for one token, and returns the answer of each node. Stand-ins are
+    /// As [`scan`](Self::scan) for one token, and returns the answer of each node. Fallbacks are
     /// asked as [`Options::degrade`] allows. None has a whole range, so a range in which one counts
     /// is [degraded](Reply::is_degraded).
     ///
@@ -67,7 +67,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         token: Token,
         options: &Options,
     ) -> TimedRead<NotEmpty> {
-        // A stand-in can only make a degraded range, so none is asked if that is not allowed.
+        // A fallback can only make a degraded range, so none is asked if that is not allowed.
         let mode = match options.degrade {
             Degrade::Never => QuorumMode::Strict,
             _ => options.mode,

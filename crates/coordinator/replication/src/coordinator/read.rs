@@ -182,10 +182,10 @@ impl<K: Key, V: Merge> ReadAttempt<K, V> {
         &mut self,
         shared: &Shared<S, M, T>,
         view: &View,
-        as_stand_in: bool,
+        as_fallback: bool,
     ) {
         let found = shared.replica.read(Read {
-            as_fallback: as_stand_in,
+            as_fallback,
             ..Read::new(view.fence, &self.get.key)
         });
         if let Ok(Found::Copy { hash, .. }) = &found {

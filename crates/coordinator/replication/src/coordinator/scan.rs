@@ -66,7 +66,7 @@ pub(super) struct ScanRank {
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
     /// Reads the partitions of some tokens from R owners each, with the limits, hedges and retries
-    /// of a [`get`](Self::get). Stand-ins do not count, and nothing is repaired.
+    /// of a [`get`](Self::get). Fallbacks do not count, and nothing is repaired.
     ///
     /// Owners that are down or avoided get only a quarter of the timeout, at least twice
     /// [`slow_after`](crate::Config::slow_after). A caller that needs several scans for one request

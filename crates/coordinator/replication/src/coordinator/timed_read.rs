@@ -1,6 +1,6 @@
 //! The state machine of a read with its clock: how long silent owners are waited for.
 //!
-//! A read that may be degraded is *answerable* once stand-ins make up R. It still waits for its
+//! A read that may be degraded is *answerable* once fallbacks make up R. It still waits for its
 //! silent owners, whose answers are better, and checks after each `slow_after` whether to give up.
 //!
 //! Invariant: it gives up on them only when they are clearly slower than the nodes that have

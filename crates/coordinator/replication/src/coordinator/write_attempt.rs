@@ -2,7 +2,7 @@
 //!
 //! It carries out the actions of a [`PutOp`], and has two deadlines. At that of the caller it gives
 //! its verdict. At that of the copies, which may be later, it writes a hint on this node for each
-//! owner that has neither a copy nor a stand-in with one.
+//! owner that has neither a copy nor a fallback with one.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use super::driver::{Answers, Effects, Operation};
 use super::{Reply, Shared};
 use crate::{Hints, LocalRole, Membership, NodeId, Options, ReplicaError, Transport, View, Write};
 
-/// Greatest number of times that a write asks stand-ins in place of slow nodes. In a network
-/// partition the first stand-ins may be silent too. Without a limit, a cluster that is merely slow
+/// Greatest number of times that a write asks fallbacks in place of slow nodes. In a network
+/// partition the first fallbacks may be silent too. Without a limit, a cluster that is merely slow
 /// would copy each write to all its nodes.
 const HEDGES_MAX: u8 = 3;
 
@@ -49,7 +49,7 @@ pub(super) struct WriteAttempt<K, V> {
     needed: usize,
     /// The role of this node's copy, if the store has yet to be asked for it.
     unstored: Option<LocalRole>,
-    /// How often further stand-ins were asked in place of slow nodes.
+    /// How often further fallbacks were asked in place of slow nodes.
     hedges: u8,
     /// How often `slow_after` has passed.
     ticks: u8,

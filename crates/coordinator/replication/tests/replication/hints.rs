@@ -24,7 +24,7 @@ async fn a_node_gets_what_it_missed_without_a_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stand_in_counts_for_writes_and_reads_through_any_node_if_they_are_sloppy() {
+async fn a_fallback_counts_for_writes_and_reads_through_any_node_if_they_are_sloppy() {
     let (network, nodes) = cluster(4, &Config::default());
     let (owners, others) = owners(&nodes, 1);
     let up = [owners[2], others[0]];

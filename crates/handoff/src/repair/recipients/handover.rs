@@ -1,7 +1,7 @@
 //! Hands over entries that this node wants to delete, while some of their owners may be away.
 //!
 //! The owners that are there get the entry. For each other one, this node keeps its copy as a hint.
-//! A node that has left the ring cannot wait, and gives the hint to a stand-in if there is one.
+//! A node that has left the ring cannot wait, and gives the hint to a fallback if there is one.
 //!
 //! Invariant: an entry is handed over only if each recipient has it, or a hint for it exists.
 
@@ -54,8 +54,8 @@ impl<'a> Handover<'a> {
         }
     }
 
-    /// Returns whether this node has left the ring, and each owner that is away has a stand-in.
-    pub(in crate::repair) fn uses_stand_ins(&self) -> bool {
+    /// Returns whether this node has left the ring, and each owner that is away has a fallback.
+    pub(in crate::repair) fn uses_fallbacks(&self) -> bool {
         let ring = &self.view.current;
         let present = ring
             .members()
@@ -103,14 +103,14 @@ impl<'a> Handover<'a> {
             return Ok(accepted);
         }
 
-        let uses_stand_ins = self.uses_stand_ins();
+        let uses_fallbacks = self.uses_fallbacks();
         let hinted = entries.iter().zip(accepted).map(|(entry, is_accepted)| {
             let targets = that_are_away(entry.key.token(), true);
             async move {
                 if !is_accepted || targets.is_empty() {
                     Ok(is_accepted)
-                } else if uses_stand_ins {
-                    Ok(self.give_to_stand_ins(entry, &targets).await)
+                } else if uses_fallbacks {
+                    Ok(self.give_to_fallbacks(entry, &targets).await)
                 } else {
                     self.keep(entry, &targets).map(|()| true)
                 }
@@ -128,17 +128,17 @@ impl<'a> Handover<'a> {
         Ok(())
     }
 
-    /// Returns whether each target has got a stand-in of its own, which has synced the entry.
-    async fn give_to_stand_ins(&self, entry: &Entry, targets: &[NodeId]) -> bool {
+    /// Returns whether each target has got a fallback of its own, which has synced the entry.
+    async fn give_to_fallbacks(&self, entry: &Entry, targets: &[NodeId]) -> bool {
         let token = entry.key.token();
-        let stand_ins = self.view.fallbacks(token, &self.view.write_sets(token));
+        let fallbacks = self.view.fallbacks(token, &self.view.write_sets(token));
 
         let mut waiting = targets;
-        for stand_in in stand_ins {
+        for fallback in fallbacks {
             if let [target, others @ ..] = waiting
-                && !self.away.contains(&stand_in)
-                && self.view.outlasts_abort(stand_in)
-                && self.give(stand_in, entry, *target).await
+                && !self.away.contains(&fallback)
+                && self.view.outlasts_abort(fallback)
+                && self.give(fallback, entry, *target).await
             {
                 waiting = others;
             }
@@ -146,7 +146,7 @@ impl<'a> Handover<'a> {
         waiting.is_empty()
     }
 
-    async fn give(&self, stand_in: NodeId, entry: &Entry, target: NodeId) -> bool {
+    async fn give(&self, fallback: NodeId, entry: &Entry, target: NodeId) -> bool {
         let parts = if entry.is_large() {
             entry.parts().collect()
         } else {
@@ -160,10 +160,10 @@ impl<'a> Handover<'a> {
                 delta: state.into(),
                 hint_for: Some(target),
             };
-            let call = |timeout| self.repair.cluster.write(stand_in, write, timeout);
+            let call = |timeout| self.repair.cluster.write(fallback, write, timeout);
             let written = self
                 .repair
-                .call_reported(stand_in, BATCH_TIMEOUT, call)
+                .call_reported(fallback, BATCH_TIMEOUT, call)
                 .await;
             if written.is_err() {
                 return false;

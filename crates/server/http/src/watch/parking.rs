@@ -2,7 +2,7 @@
 //!
 //! Hyper keeps two buffers of 8 KiB for each connection, and most watchers wait for minutes. So a
 //! *parked* connection is only its socket and the future of its response. When the response is
-//! ready, a new instance of hyper reads a short stand-in for the request, and sends the response to
+//! ready, a new instance of hyper reads a short fallback for the request, and sends the response to
 //! that. The client sees no difference.
 
 use std::future::poll_fn;
@@ -27,7 +27,7 @@ const PARK_AFTER: Duration = Duration::from_millis(20);
 pub(crate) struct Waiting {
     pub(crate) response: BoxFuture<'static, Response>,
     /// A request with all that decides how the response is sent.
-    pub(crate) stand_in: Vec<u8>,
+    pub(crate) fallback: Vec<u8>,
 }
 
 /// Passes a waiting watch from hyper's service to the owner of the connection, in the same task.
@@ -60,8 +60,8 @@ impl Parking {
     }
 }
 
-/// Returns the [stand-in](Waiting::stand_in) for a request.
-pub(crate) fn stand_in<B>(request: &Request<B>) -> Vec<u8> {
+/// Returns the [fallback](Waiting::fallback) for a request.
+pub(crate) fn fallback<B>(request: &Request<B>) -> Vec<u8> {
     let mut head = format!("{} / {:?}\r\n", request.method(), request.version()).into_bytes();
     for value in request.headers().get_all(CONNECTION) {
         head.extend([b"connection: ", value.as_bytes(), b"\r\n"].concat());

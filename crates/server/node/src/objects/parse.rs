@@ -263,7 +263,7 @@ fn items(key: ObjectKey, range: Range, options: Options) -> Result<Call, Failure
 }
 
 fn delete_range(key: ObjectKey, range: DeleteRange, mut options: Options) -> Call {
-    // A range would not see a delete that only stand-ins have.
+    // A range would not see a delete that only fallbacks have.
     options.mode = QuorumMode::Strict;
     let read = ItemsRequest {
         key,

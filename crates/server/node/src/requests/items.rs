@@ -2,7 +2,7 @@
 //! and their copies are merged item by item. An item that only some of them list may be deleted on
 //! the others, so it is read on its own.
 //!
-//! In a degraded range, stand-ins add all that they hold, with the deleted items.
+//! In a degraded range, fallbacks add all that they hold, with the deleted items.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -377,7 +377,7 @@ impl Scan for Reading<'_> {
             let request = repair::Request::FetchItems(wanted);
             let response = self.core.transport.call(node, view.fence, request, timeout);
             match response.await.and_then(ItemStates::try_from) {
-                // A stand-in of an earlier release refuses, whatever the view of this node is.
+                // A fallback of an earlier release refuses, whatever the view of this node is.
                 Err(ReplicaError::Refused(Refusal::NotOwner)) if as_fallback => Err(
                     ReplicaError::Failed("cannot stand in for a range".to_owned()),
                 ),
@@ -396,8 +396,8 @@ struct Merged {
 }
 
 impl Merged {
-    fn of(range: &ItemRange, owners: Vec<ItemStates>, stand_ins: Vec<ItemStates>) -> Self {
-        if stand_ins.is_empty()
+    fn of(range: &ItemRange, owners: Vec<ItemStates>, fallbacks: Vec<ItemStates>) -> Self {
+        if fallbacks.is_empty()
             && owners
                 .windows(2)
                 .all(|pair| list_the_same(&pair[0], &pair[1]))
@@ -411,13 +411,13 @@ impl Merged {
         };
 
         // An answer with more items is complete up to its last one.
-        let unfinished = owners.iter().chain(&stand_ins).filter(|states| states.more);
+        let unfinished = owners.iter().chain(&fallbacks).filter(|states| states.more);
         for last in unfinished.filter_map(|states| states.items.last()) {
             page.stop_at(last.sort.clone());
         }
 
         let owner_count = owners.len();
-        for (at, states) in owners.into_iter().chain(stand_ins).enumerate() {
+        for (at, states) in owners.into_iter().chain(fallbacks).enumerate() {
             for item in states.items {
                 if let Some(entry) = page.entry(item.sort.clone()) {
                     let copies = entry.or_default();

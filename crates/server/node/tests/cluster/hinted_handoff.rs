@@ -82,7 +82,7 @@ async fn more_than_hints_max_hints_are_delivered_as_whole_ranges() {
         let key = format!("key-{n}");
         let owners = client.owners(&key).await;
         for node in &nodes {
-            // The nodes' own copies. The stand-ins have deleted theirs.
+            // The nodes' own copies. The fallbacks have deleted theirs.
             let own = bodies(&node.client().own(&key).await.values);
             assert_eq!(own.len(), usize::from(owners.contains(&node.id())), "{key}");
         }

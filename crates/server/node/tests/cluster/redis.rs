@@ -415,7 +415,7 @@ async fn with_one_owner_only_commands_that_write_what_they_read_fail() {
         eventually("the clocks are compared", expires).await;
     }
 
-    // If an owner is slow, or dies before its answer arrives, a stand-in gets a copy that counts.
+    // If an owner is slow, or dies before its answer arrives, a fallback gets a copy that counts.
     let writer = client.in_keyspace("other").with(Options {
         w: Some(3),
         mode: QuorumMode::Strict,

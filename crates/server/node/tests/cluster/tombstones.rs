@@ -25,14 +25,14 @@ async fn remember(nodes: &[&TestNode], key: &str) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
+async fn a_tombstone_is_kept_until_a_fallback_that_was_down_confirms_it() {
     let mut nodes = forgetful(4).await;
     let owners = nodes[0].client().owners("k").await;
     let is_owner = |node: &TestNode| owners.contains(&node.id());
-    let stand_in = nodes.iter().position(|node| !is_owner(node)).unwrap();
-    let stand_in = nodes.remove(stand_in);
+    let fallback = nodes.iter().position(|node| !is_owner(node)).unwrap();
+    let fallback = nodes.remove(fallback);
     let [mut first, mut second, mut third] = <[TestNode; 3]>::try_from(nodes).ok().unwrap();
-    let mut away = stand_in;
+    let mut away = fallback;
 
     // An owner misses the write, and another node keeps a hint for it, which must not reach the
     // other owners early.
@@ -42,7 +42,7 @@ async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
     away.restart().await.unwrap();
     third.kill().await;
     let client = first.client();
-    eventually("the stand-in has a write", async || {
+    eventually("the fallback has a write", async || {
         let _ = client.put("k", "v", b"").await;
         !away.client().own("k").await.values.is_empty()
     })
@@ -63,11 +63,11 @@ async fn a_tombstone_is_kept_until_a_stand_in_that_was_down_confirms_it() {
     })
     .await;
 
-    // The owners agree at once, but no node knows what the stand-in still has.
+    // The owners agree at once, but no node knows what the fallback still has.
     tokio::time::sleep(LONG).await;
     let owners = [&first, &second, &third];
     assert_eq!(remember(&owners, "k").await, 3);
-    eventually("whoever collects names the stand-in", async || {
+    eventually("whoever collects names the fallback", async || {
         let mut named = 0;
         for owner in owners {
             let said = warnings(owner).await.join("; ");
@@ -159,21 +159,21 @@ async fn hints_reach_the_owners_although_clocks_have_jumped_by_a_year() {
     let mut nodes = cluster(5).await;
     let owners = nodes[0].client().owners("k").await;
     let is_owner = |node: &TestNode| owners.contains(&node.id());
-    let (mut owners, mut stand_ins): (Vec<TestNode>, Vec<TestNode>) =
+    let (mut owners, mut fallbacks): (Vec<TestNode>, Vec<TestNode>) =
         nodes.drain(..).partition(is_owner);
     for node in &mut owners {
         node.kill().await;
     }
-    let client = stand_ins[0].client();
-    eventually("the stand-ins acknowledge the write", async || {
+    let client = fallbacks[0].client();
+    eventually("the fallbacks acknowledge the write", async || {
         client.put("k", "v", b"").await.is_ok()
     })
     .await;
-    for node in &mut stand_ins {
+    for node in &mut fallbacks {
         node.kill().await;
         node.ahead = YEAR;
     }
-    for node in stand_ins.iter_mut().chain(&mut owners) {
+    for node in fallbacks.iter_mut().chain(&mut owners) {
         node.restart().await.unwrap();
     }
     for owner in &owners {
@@ -189,25 +189,25 @@ async fn what_was_held_while_the_clock_was_wrong_is_not_old_once_it_is_right() {
     let mut nodes = cluster(4).await;
     let owners = nodes[0].client().owners("k").await;
     let is_owner = |node: &TestNode| owners.contains(&node.id());
-    let (mut owners, stand_ins): (Vec<TestNode>, Vec<TestNode>) =
+    let (mut owners, fallbacks): (Vec<TestNode>, Vec<TestNode>) =
         nodes.drain(..).partition(is_owner);
-    let stand_in = &stand_ins[0];
+    let fallback = &fallbacks[0];
     for owner in &owners {
         owner.adjust_clock(YEAR);
     }
-    let is_wrong = async || warnings(stand_in).await.join("; ").contains("clock");
-    eventually("the stand-in knows that its clock is behind", is_wrong).await;
+    let is_wrong = async || warnings(fallback).await.join("; ").contains("clock");
+    eventually("the fallback knows that its clock is behind", is_wrong).await;
     let away = owners.pop().unwrap();
     let target = away.id();
     drop(away);
-    eventually("the stand-in holds a write", async || {
+    eventually("the fallback holds a write", async || {
         let _ = owners[0].client().put("k", "v", b"").await;
-        !stand_in.client().own("k").await.values.is_empty()
+        !fallback.client().own("k").await.values.is_empty()
     })
     .await;
-    stand_in.adjust_clock(YEAR);
+    fallback.adjust_clock(YEAR);
     eventually("its clock is right", async || !is_wrong().await).await;
-    let held = stand_in.client().admin().hints(HintsRequest {}).await;
+    let held = fallback.client().admin().hints(HintsRequest {}).await;
     let held = held.unwrap().into_inner().targets;
     assert_eq!(held.len(), 1, "{held:?}");
     assert_eq!((held[0].target.as_str(), held[0].count), (&*target, 1));

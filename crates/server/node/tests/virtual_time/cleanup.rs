@@ -16,7 +16,7 @@ async fn a_copy_with_a_hint_for_one_owner_is_also_kept_for_an_absent_one() {
     nodes.sort_by_key(|node| !view.stores(node.id(), key.token()));
     let [leaver, behind, _, absent] = &nodes;
 
-    // Without a stand-in, the coordinator keeps the hint for the owner that misses the write.
+    // Without a fallback, the coordinator keeps the hint for the owner that misses the write.
     network.keeps_hints.store(true, Ordering::Relaxed);
     *network.apart.lock() = [behind.id(), absent.id()].into();
     put(leaver, &key, "value").await;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::cluster::{set_keyspace, until};
 use super::shop::{
-    OTHER_OWNER, OWNER, QUORUMS, STAND_IN, STAND_INS, Shop, add, delete, key, put, remove,
+    FALLBACK, FALLBACKS, OTHER_OWNER, OWNER, QUORUMS, Shop, add, delete, key, put, remove,
 };
 
 #[tokio::test(start_paused = true)]
@@ -29,7 +29,7 @@ async fn both_sides_change_a_cart_and_a_remove_takes_only_what_it_has_seen() {
     }
     shop.agrees_on(Kind::Map, "eggs=6 jam#1 milk#3 tea#2").await;
 
-    shop.cut(&[OWNER, STAND_IN]).await;
+    shop.cut(&[OWNER, FALLBACK]).await;
     for action in [
         remove("milk"),
         remove("jam"),
@@ -39,7 +39,7 @@ async fn both_sides_change_a_cart_and_a_remove_takes_only_what_it_has_seen() {
         shop.map(OTHER_OWNER, action).await;
     }
     for action in [add("milk", 1), add("eggs", 1), add("tea", 5)] {
-        assert!(shop.map(STAND_IN, action).await.degraded);
+        assert!(shop.map(FALLBACK, action).await.degraded);
     }
 
     shop.cut(&[]).await;
@@ -58,8 +58,8 @@ async fn a_side_without_an_owner_writes_and_concurrent_types_are_both_kept() {
     );
     assert_eq!(shop.refusal(Kind::Map, delete()).await, Reason::WrongType);
 
-    shop.cut(&STAND_INS).await;
-    for at in STAND_INS {
+    shop.cut(&FALLBACKS).await;
+    for at in FALLBACKS {
         shop.send(at, Kind::Counter, add("", 4)).await.unwrap();
     }
 
@@ -84,7 +84,7 @@ async fn an_expired_field_brings_back_no_addition_that_it_has_replaced() {
     shop.map(OWNER, add("milk", 3)).await;
     shop.agrees_on(Kind::Map, "milk#3").await;
 
-    shop.cut(&[OWNER, STAND_IN]).await;
+    shop.cut(&[OWNER, FALLBACK]).await;
     shop.map(OTHER_OWNER, put("milk", "sold out", 1)).await;
     shop.map(OWNER, add("milk", 1)).await;
     let field = key().with_sort(sort_key(Kind::Map, b"milk")).unwrap();
@@ -121,7 +121,7 @@ async fn a_removed_counter_leaves_no_record_and_begins_again_at_zero() {
 #[tokio::test(start_paused = true)]
 async fn ranges_of_items_pass_over_the_elements_of_their_key() {
     let shop = Shop::open().await;
-    let service = shop.nodes[STAND_IN].service();
+    let service = shop.nodes[FALLBACK].service();
     let entries = Vec::from_iter((0..200).map(|number| Entry::member(format!("{number}"))));
     let added = shop
         .send(OWNER, Kind::Set, Action::Put { entries, ttl: None })
@@ -220,7 +220,7 @@ async fn a_quota_refuses_all_members_of_a_request_or_none() {
     // The quota holds once the nodes have counted.
     until(async || {
         shop.send(OWNER, Kind::Set, remove("probe")).await.unwrap();
-        shop.send(STAND_IN, Kind::Set, put("probe", "", 0))
+        shop.send(FALLBACK, Kind::Set, put("probe", "", 0))
             .await
             .is_err()
     })
@@ -231,7 +231,7 @@ async fn a_quota_refuses_all_members_of_a_request_or_none() {
         Reason::KeysQuota
     );
     assert_eq!(
-        shop.send(STAND_IN, Kind::Set, members(100))
+        shop.send(FALLBACK, Kind::Set, members(100))
             .await
             .unwrap()
             .count,
@@ -270,7 +270,7 @@ async fn a_witness_saves_the_search_for_the_type_only_while_it_exists() {
     *shop.network.delays.lock() = shop.nodes.iter().map(|node| (node.id(), SCAN)).collect();
     let scans_for = async |name| {
         let began = Instant::now();
-        shop.map(STAND_IN, add(name, 1)).await;
+        shop.map(FALLBACK, add(name, 1)).await;
         began.elapsed() >= SCAN
     };
 

@@ -17,7 +17,7 @@ const FOR_EVER: Duration = Duration::from_secs(600);
 /// A cluster that is used for one key.
 struct Shop {
     network: Network,
-    /// The three owners, then the two stand-ins. The last one takes the requests.
+    /// The three owners, then the two fallbacks. The last one takes the requests.
     nodes: [Node; 5],
 }
 
@@ -161,7 +161,7 @@ async fn without_an_owner_a_read_fails_and_a_put_makes_a_sibling() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_range_has_the_writes_and_deletes_that_stand_ins_hold() {
+async fn a_range_has_the_writes_and_deletes_that_fallbacks_hold() {
     let shop = Shop::open().await;
     shop.network
         .keeps_hints

@@ -74,7 +74,7 @@ async fn write_sessions(through: &Node, minute: usize) {
     }
 }
 
-/// Returns the owners of a session, and then its stand-ins.
+/// Returns the owners of a session, and then its fallbacks.
 fn ranked<'a>(nodes: &'a [Node], key: &str) -> Vec<&'a Node> {
     let token = ObjectKey::new("sessions", key.to_owned()).unwrap().token();
     let node = |id: NodeId| nodes.iter().find(|node| node.id() == id).unwrap();
@@ -139,21 +139,21 @@ async fn records_go_while_a_change_is_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stand_in_that_has_missed_the_delete_loses_its_copy() {
+async fn a_fallback_that_has_missed_the_delete_loses_its_copy() {
     let network = Network::with_default_times();
     let nodes: [_; 5] = cluster(&network).await;
     let ranked = ranked(&nodes, "key");
-    let stand_in = ranked[3];
+    let fallback = ranked[3];
 
     network.apart.lock().insert(ranked[0].id());
     put(ranked[1], "sessions", "key").await;
-    until(async || entries([stand_in]) > 0).await;
+    until(async || entries([fallback]) > 0).await;
 
     network.keeps_hints.store(true, Ordering::Relaxed);
-    network.apart.lock().insert(stand_in.id());
+    network.apart.lock().insert(fallback.id());
     delete(ranked[1], "sessions", "key").await;
     sleep(SECOND).await;
-    network.apart.lock().remove(&stand_in.id());
+    network.apart.lock().remove(&fallback.id());
 
     sleep(3 * MINUTE).await;
     until(async || entries(&nodes) == 0).await;

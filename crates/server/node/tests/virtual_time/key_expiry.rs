@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::cluster::{order, until};
 use super::shop::{
-    OTHER_OWNER, OWNER, STAND_IN, STAND_INS, Shop, add, delete, expire, key, put, remove,
+    FALLBACK, FALLBACKS, OTHER_OWNER, OWNER, Shop, add, delete, expire, key, put, remove,
 };
 
 async fn pass(seconds: u64) {
@@ -33,7 +33,7 @@ impl Shop {
     }
 
     async fn expires_ms(&self) -> Option<u64> {
-        self.map(STAND_IN, Action::Kinds).await.expires_ms
+        self.map(FALLBACK, Action::Kinds).await.expires_ms
     }
 
     /// The records of the key on all nodes, with tombstones.
@@ -59,7 +59,7 @@ async fn an_expired_key_is_missing_in_every_read_and_its_records_go() {
     assert_eq!(shop.map(OWNER, expire(5)).await.count, 0);
     shop.map(OWNER, add("milk", 3)).await;
 
-    let set = shop.map(STAND_IN, expire(5)).await;
+    let set = shop.map(FALLBACK, expire(5)).await;
     assert_eq!(set.count, 1);
     assert_eq!(
         shop.map(OWNER, put("tea", "green", 0)).await.expires_ms,
@@ -75,7 +75,7 @@ async fn an_expired_key_is_missing_in_every_read_and_its_records_go() {
         Action::Size { from: "".into() },
         expire(5),
     ] {
-        let found = shop.map(STAND_IN, read).await;
+        let found = shop.map(FALLBACK, read).await;
         assert_eq!(
             (
                 found.kinds.len(),
@@ -139,7 +139,7 @@ async fn the_latest_of_concurrent_times_wins_and_a_later_call_shortens_it() {
     let shop = Shop::open().await;
     shop.map(OWNER, add("milk", 1)).await;
 
-    shop.cut(&[OWNER, STAND_IN]).await;
+    shop.cut(&[OWNER, FALLBACK]).await;
     let latest = shop.map(OWNER, expire(1_000)).await.expires_ms;
     shop.map(OTHER_OWNER, expire(1)).await;
     pass(30).await;
@@ -161,9 +161,9 @@ async fn an_addition_that_cannot_read_the_expiry_outlives_it() {
         shop.map(OWNER, action).await;
     }
 
-    shop.cut(&STAND_INS).await;
+    shop.cut(&FALLBACKS).await;
     pass(21).await;
-    shop.map(STAND_IN, add("milk", 2)).await;
+    shop.map(FALLBACK, add("milk", 2)).await;
 
     shop.cut(&[]).await;
     until(async || shop.records() == 3).await;
@@ -171,15 +171,15 @@ async fn an_addition_that_cannot_read_the_expiry_outlives_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cart_that_only_stand_ins_have_extended_stays_whole() {
+async fn a_cart_that_only_fallbacks_have_extended_stays_whole() {
     let shop = Shop::with_sliding_ttl().await;
     shop.map(OWNER, add("milk", 3)).await;
 
     shop.network.keeps_hints.store(true, Relaxed);
-    shop.cut(&STAND_INS).await;
+    shop.cut(&FALLBACKS).await;
     for _ in 0..4 {
         pass(10).await;
-        shop.map(STAND_IN, add("eggs", 1)).await;
+        shop.map(FALLBACK, add("eggs", 1)).await;
     }
 
     // Neither the sweep nor a write at an owner overlooks the hints.
@@ -197,11 +197,11 @@ async fn a_write_that_finds_the_key_expired_destroys_nothing_that_an_unseen_exte
     let shop = Shop::with_sliding_ttl().await;
     shop.map(OWNER, add("milk", 3)).await;
 
-    shop.cut(&STAND_INS).await;
-    shop.map(STAND_IN, add("jam", 1)).await;
+    shop.cut(&FALLBACKS).await;
+    shop.map(FALLBACK, add("jam", 1)).await;
     for _ in 0..4 {
         pass(10).await;
-        shop.map(STAND_IN, add("eggs", 1)).await;
+        shop.map(FALLBACK, add("eggs", 1)).await;
     }
     shop.map(OWNER, add("tea", 1)).await;
 
@@ -291,7 +291,7 @@ async fn an_abandoned_attempt_to_expire_spares_the_next_cart() {
     let shop = Shop::open().await;
     shop.map(OWNER, add("milk", 1)).await;
 
-    shop.cut(&[OWNER, STAND_IN]).await;
+    shop.cut(&[OWNER, FALLBACK]).await;
     for (at, repeated) in [(OWNER, false), (OTHER_OWNER, true), (OTHER_OWNER, true)] {
         let mut call = Crdt::new(Kind::Map, expire(20));
         call.attempt.idempotency_key = "once".into();

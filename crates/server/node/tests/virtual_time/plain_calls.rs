@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::cluster::set_keyspace;
 use super::shop::{
-    OTHER_OWNER, OWNER, QUORUMS, STAND_IN, STAND_INS, Shop, add, delete, expire, put, remove,
+    FALLBACK, FALLBACKS, OTHER_OWNER, OWNER, QUORUMS, Shop, add, delete, expire, put, remove,
 };
 
 const A_MOMENT: Duration = Duration::from_millis(100);
@@ -54,7 +54,7 @@ async fn plain_calls_fail_for_a_map_until_it_has_expired() {
     shop.map(OWNER, expire(60)).await;
     sleep(A_MOMENT).await;
 
-    for at in [OWNER, STAND_IN] {
+    for at in [OWNER, FALLBACK] {
         let writes = [put_value(false), put_value(true), delete_value()].map(Operation::from);
         for operation in writes.into_iter().chain([Get::default().into()]) {
             let failure = shop.plain(at, operation).await.unwrap_err();
@@ -65,32 +65,32 @@ async fn plain_calls_fail_for_a_map_until_it_has_expired() {
 
     sleep(Duration::from_secs(61)).await;
     assert_eq!(
-        shop.plain(STAND_IN, Get::default()).await.unwrap().values,
+        shop.plain(FALLBACK, Get::default()).await.unwrap().values,
         []
     );
-    shop.plain(STAND_IN, put_value(false)).await.unwrap();
+    shop.plain(FALLBACK, put_value(false)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_put_proceeds_if_no_quorum_can_confirm_the_map_and_both_stay_deletable() {
     let shop = Shop::open().await;
     shop.map(OWNER, add("milk", 1)).await;
-    shop.cut(&[OWNER, STAND_IN]).await;
+    shop.cut(&[OWNER, FALLBACK]).await;
     shop.plain(OWNER, put_value(true)).await.unwrap();
 
     shop.cut(&[]).await;
     shop.agrees_on(Kind::Map, "milk#1").await;
     sleep(Duration::from_secs(10)).await;
     assert_eq!(
-        shop.plain(STAND_IN, Get::default())
+        shop.plain(FALLBACK, Get::default())
             .await
             .unwrap()
             .values
             .len(),
         1
     );
-    shop.plain(STAND_IN, delete_value()).await.unwrap();
-    assert_eq!(shop.map(STAND_IN, delete()).await.count, 1);
+    shop.plain(FALLBACK, delete_value()).await.unwrap();
+    assert_eq!(shop.map(FALLBACK, delete()).await.count, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -141,7 +141,7 @@ async fn a_listing_has_every_key_once_wherever_its_pages_end() {
             list.cursor = cursor;
             list.limit = Some(limit);
             let page: Keys = shop
-                .ask(STAND_IN, Request::new("shop", "", list))
+                .ask(FALLBACK, Request::new("shop", "", list))
                 .await
                 .unwrap();
             keys.extend(page.keys);
@@ -156,7 +156,7 @@ async fn a_listing_has_every_key_once_wherever_its_pages_end() {
 #[tokio::test(start_paused = true)]
 async fn a_named_delete_of_a_missing_key_spares_the_next_value_when_it_comes_again() {
     let shop = Shop::open().await;
-    shop.plain(STAND_IN, named(delete_value(), "job-8"))
+    shop.plain(FALLBACK, named(delete_value(), "job-8"))
         .await
         .unwrap();
     shop.plain(OWNER, put_value(true)).await.unwrap();
@@ -195,18 +195,18 @@ async fn removals_that_take_what_they_read_refuse_a_named_idempotency_key() {
 #[tokio::test(start_paused = true)]
 async fn writes_that_depend_on_a_degraded_read_fail_and_additions_do_not() {
     let shop = Shop::open().await;
-    shop.cut(&[OWNER, STAND_IN]).await;
+    shop.cut(&[OWNER, FALLBACK]).await;
     shop.map(OTHER_OWNER, add("milk", 3)).await;
 
     for action in [put("milk", "10", 0), remove("milk"), delete(), expire(60)] {
         assert_eq!(shop.refusal(Kind::Map, action).await, Reason::Unreadable);
     }
     let whole = Request::new("shop", "cart", DeleteKey::default());
-    let failure = shop.ask::<Deleted>(STAND_IN, whole).await.unwrap_err();
+    let failure = shop.ask::<Deleted>(FALLBACK, whole).await.unwrap_err();
     assert_eq!(failure.reason, Reason::Unreadable);
 
-    shop.map(STAND_IN, add("milk", 1)).await;
-    shop.map(STAND_IN, put("note", "cold", 0)).await;
+    shop.map(FALLBACK, add("milk", 1)).await;
+    shop.map(FALLBACK, put("note", "cold", 0)).await;
     shop.cut(&[]).await;
     shop.agrees_on(Kind::Map, "milk#4 note=cold").await;
 }
@@ -215,8 +215,8 @@ async fn writes_that_depend_on_a_degraded_read_fail_and_additions_do_not() {
 async fn a_sum_beyond_64_bits_is_no_number_until_an_addition_brings_it_back() {
     const LARGE: i64 = 6_000_000_000_000_000_000;
     let shop = Shop::open().await;
-    shop.cut(&STAND_INS).await;
-    for at in [OWNER, STAND_IN] {
+    shop.cut(&FALLBACKS).await;
+    for at in [OWNER, FALLBACK] {
         shop.map(at, add("sum", LARGE)).await;
     }
     shop.cut(&[]).await;

@@ -12,15 +12,15 @@ use super::cluster::{Network, Node, members, set_keyspace, until};
 /// The nodes by their places in [`Shop::nodes`].
 pub(crate) const OWNER: usize = 0;
 pub(crate) const OTHER_OWNER: usize = 1;
-pub(crate) const STAND_INS: [usize; 2] = [3, 4];
-pub(crate) const STAND_IN: usize = STAND_INS[1];
+pub(crate) const FALLBACKS: [usize; 2] = [3, 4];
+pub(crate) const FALLBACK: usize = FALLBACKS[1];
 
 pub(crate) const QUORUMS: &str = "read-quorum=2 write-quorum=2";
 
 /// A cluster that is used for one key.
 pub(crate) struct Shop {
     pub(crate) network: Network,
-    /// The three owners, then the two stand-ins.
+    /// The three owners, then the two fallbacks.
     pub(crate) nodes: [Node; 5],
 }
 
@@ -96,7 +96,7 @@ impl Shop {
             list.with_types = true;
 
             let page: Keys = self
-                .ask(STAND_IN, Request::new("shop", "", list))
+                .ask(FALLBACK, Request::new("shop", "", list))
                 .await
                 .unwrap();
             for (key, types) in page.keys.iter().zip(page.types) {
@@ -125,7 +125,7 @@ impl Shop {
     }
 
     pub(crate) async fn refusal(&self, kind: Kind, action: Action) -> Reason {
-        self.send(STAND_IN, kind, action).await.unwrap_err().reason
+        self.send(FALLBACK, kind, action).await.unwrap_err().reason
     }
 
     /// Waits until all nodes list these elements: names, with `=bytes` and `#number`.

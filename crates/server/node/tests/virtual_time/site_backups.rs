@@ -174,7 +174,7 @@ async fn the_site_that_is_left_gives_all_that_it_has_and_names_the_gaps() {
     }
     assert!(began.elapsed() < ROUND_TRIP);
 
-    // In the other site, two owners and a stand-in make up the default W.
+    // In the other site, two owners and a fallback make up the default W.
     let backup = back_up(left, "default", Some(1)).await.unwrap();
     assert_eq!(backup.gaps, [Gap::Outdated].into());
 

@@ -13,7 +13,7 @@ use dynamokv_testkit::{by_tier, from_earlier_release};
 use tokio::time::sleep;
 
 use super::cluster::{set_keyspace, until};
-use super::shop::{OTHER_OWNER, OWNER, QUORUMS, STAND_IN, Shop, expire, key, put};
+use super::shop::{FALLBACK, OTHER_OWNER, OWNER, QUORUMS, Shop, expire, key, put};
 
 fn element(kind: Kind, name: &str) -> ObjectKey {
     key().with_sort(sort_key(kind, name.as_bytes())).unwrap()
@@ -130,7 +130,7 @@ async fn a_size_is_the_length_of_the_merged_list_whatever_the_owners_have() {
         let listed = shop.count(at, list).await;
         let after = shop.count(at, size).await;
 
-        // A node that still avoids the owner that was apart asks a stand-in, and says so.
+        // A node that still avoids the owner that was apart asks a fallback, and says so.
         match [before, listed, after].contains(&None) {
             true => degraded_steps += 1,
             false => assert_eq!([before, after], [listed; 2], "step {step}"),
@@ -145,12 +145,12 @@ async fn a_side_with_too_few_owners_counts_what_it_has() {
     shop.send(OWNER, Kind::Set, put("milk", "", 0))
         .await
         .unwrap();
-    shop.cut(&[OTHER_OWNER, STAND_IN]).await;
-    shop.send(STAND_IN, Kind::Set, put("tea", "", 0))
+    shop.cut(&[OTHER_OWNER, FALLBACK]).await;
+    shop.send(FALLBACK, Kind::Set, put("tea", "", 0))
         .await
         .unwrap();
 
-    let size = shop.send(STAND_IN, Kind::Set, Action::Size { from: Bytes::new() });
+    let size = shop.send(FALLBACK, Kind::Set, Action::Size { from: Bytes::new() });
     let size = size.await.unwrap();
     assert_eq!((size.count, size.degraded), (2, true));
 }
@@ -166,5 +166,5 @@ async fn no_sums_are_asked_for_while_a_member_may_be_of_the_last_release() {
     shop.send(OWNER, Kind::Set, put("milk", "", 0))
         .await
         .unwrap();
-    assert_eq!(shop.size(STAND_IN, Kind::Set).await, 1);
+    assert_eq!(shop.size(FALLBACK, Kind::Set).await, 1);
 }

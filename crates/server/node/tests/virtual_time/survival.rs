@@ -61,7 +61,7 @@ async fn two_sites_are_warned_of_three_replicas_and_told_what_four_survive() {
     assert_eq!(
         after.summary[0].lines,
         [
-            "default quorums (R=3 W=3): reads are degraded, writes go on; writes to stand-ins can \
+            "default quorums (R=3 W=3): reads are degraded, writes go on; writes to fallbacks can \
              be lost",
             "linearizable keys: reads and writes stop; no write is lost",
             "carts and visits (R=local W=local): reads and writes go on; the latest writes can be \

@@ -23,7 +23,7 @@ use super::cluster::{Network, Node, members, order, set_keyspace, until};
 const OWNER: usize = 0;
 const OTHER_OWNER: usize = 1;
 const LAST_OWNER: usize = 2;
-const STAND_IN: usize = 4;
+const FALLBACK: usize = 4;
 
 const KEYSPACE: &str = "settings";
 /// A read of one replica may come before that has the write.
@@ -34,7 +34,7 @@ const AT_ONCE: Duration = Duration::from_millis(10);
 /// A cluster that is used for one key.
 struct Cluster {
     network: Network,
-    /// The three owners, then the two stand-ins.
+    /// The three owners, then the two fallbacks.
     nodes: [Node; 5],
 }
 
@@ -226,8 +226,8 @@ impl Watcher<'_> {
 async fn a_put_a_delete_and_an_expiry_wake_the_watcher_of_a_key_of_each_kind() {
     for settings in [SIBLINGS, "last-writer", "linearizable"] {
         let cluster = Cluster::open(settings).await;
-        let mut watcher = cluster.watch(STAND_IN, get(), "").await;
-        for (at, text) in [(STAND_IN, "dark"), (OTHER_OWNER, "light"), (OWNER, "")] {
+        let mut watcher = cluster.watch(FALLBACK, get(), "").await;
+        for (at, text) in [(FALLBACK, "dark"), (OTHER_OWNER, "light"), (OWNER, "")] {
             watcher.at = at;
             watcher.is_woken_by(request(set(text)), text, AT_ONCE).await;
         }
@@ -249,7 +249,7 @@ async fn items_ranges_counters_and_sets_are_woken_by_a_write_and_by_a_clear() {
         (counter(), add(7)),
         (list(None), insert("7")),
     ] {
-        let mut watcher = cluster.watch(STAND_IN, read, "").await;
+        let mut watcher = cluster.watch(FALLBACK, read, "").await;
         watcher.is_woken_by(write, "7", AT_ONCE).await;
 
         let clear = async {
@@ -288,12 +288,12 @@ async fn a_watcher_that_moves_to_a_stale_replica_waits_for_the_merge() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_value_that_only_a_stand_in_has_is_not_taken_for_deleted() {
+async fn a_value_that_only_a_fallback_has_is_not_taken_for_deleted() {
     let cluster = Cluster::open(SIBLINGS).await;
     cluster.network.keeps_hints.store(true, Relaxed);
-    cluster.cut(&[STAND_IN]);
-    cluster.write(STAND_IN, request(Write::put("held"))).await;
-    let mut watcher = cluster.watch(STAND_IN, get(), "held").await;
+    cluster.cut(&[FALLBACK]);
+    cluster.write(FALLBACK, request(Write::put("held"))).await;
+    let mut watcher = cluster.watch(FALLBACK, get(), "held").await;
 
     cluster.cut(&[]);
     watcher.at = OWNER;
@@ -331,7 +331,7 @@ async fn a_watch_polls_beside_replicas_without_subscriptions() {
     let cluster = Cluster::open("linearizable").await;
     cluster.network.lacks_subscriptions.store(true, Relaxed);
 
-    let mut watcher = cluster.watch(STAND_IN, get(), "").await;
+    let mut watcher = cluster.watch(FALLBACK, get(), "").await;
     watcher
         .is_woken_by(request(set("dark")), "dark", AT_ONCE * 15)
         .await;
@@ -344,7 +344,7 @@ async fn a_thousand_watchers_share_their_reads_and_a_renewal_reads_once() {
     cluster.network.read_delays.lock().extend(slow);
     let reads = || cluster.network.reads.swap(0, Relaxed);
 
-    let mut watcher = cluster.watch(STAND_IN, get(), "").await;
+    let mut watcher = cluster.watch(FALLBACK, get(), "").await;
     assert_eq!(watcher.next(SECOND).await, Ok(None));
     reads();
     assert_eq!(watcher.next(5 * SECOND).await, Ok(None));
@@ -376,7 +376,7 @@ async fn line_up(
     cluster: &Cluster,
     count: usize,
 ) -> FuturesOrdered<impl Future<Output = (Option<String>, Instant)>> {
-    let mut watcher = cluster.watch(STAND_IN, get(), "held").await;
+    let mut watcher = cluster.watch(FALLBACK, get(), "held").await;
     watcher.in_turn = true;
 
     let watches = vec![watcher; count].into_iter().map(async |mut watcher| {
@@ -455,9 +455,9 @@ async fn a_tenure_that_no_read_has_seen_delays_no_waiter() {
 #[tokio::test(start_paused = true)]
 async fn a_token_that_has_seen_the_free_key_does_not_block_the_line() {
     let cluster = Cluster::open("linearizable").await;
-    let mut idle = cluster.watch(STAND_IN, get(), "").await;
+    let mut idle = cluster.watch(FALLBACK, get(), "").await;
     cluster.write(OWNER, request(set("held"))).await;
-    let mut waiter = cluster.watch(STAND_IN, get(), "held").await;
+    let mut waiter = cluster.watch(FALLBACK, get(), "held").await;
     cluster.write(OWNER, request(set(""))).await;
 
     idle.in_turn = true;
@@ -514,7 +514,7 @@ async fn the_watcher_of_a_full_page_learns_once_that_more_follows() {
         (list(Some(1)), ["a", "b", "c"].map(insert)),
     ] {
         cluster.write(OWNER, first).await;
-        let mut watcher = cluster.watch(STAND_IN, read, "a").await;
+        let mut watcher = cluster.watch(FALLBACK, read, "a").await;
         watcher.is_woken_by(second, "a ...", AT_ONCE).await;
         watcher.sleeps_through(third, 2 * SECOND).await;
     }
@@ -593,7 +593,7 @@ async fn a_watcher_does_not_repair_a_tombstone_that_is_being_collected() {
     let cluster = Cluster::open("read-quorum=3").await;
     cluster.write(OWNER, request(set("dark"))).await;
     cluster.write(OWNER, request(set(""))).await;
-    let mut watcher = cluster.watch(STAND_IN, get(), "").await;
+    let mut watcher = cluster.watch(FALLBACK, get(), "").await;
     let counts = || {
         cluster
             .nodes
@@ -625,7 +625,7 @@ async fn a_watcher_follows_the_expiry_of_a_whole_key_and_the_write_after_it() {
         let after = |seconds: u32| expire(kind, Expiry::After(seconds * SECOND));
         let cluster = Cluster::open(SIBLINGS).await;
         cluster.write(OWNER, write.clone()).await;
-        let mut watcher = cluster.watch(STAND_IN, read, "7").await;
+        let mut watcher = cluster.watch(FALLBACK, read, "7").await;
 
         for reprieve in [expire(kind, Expiry::Never), after(100)] {
             cluster.write(OWNER, after(2)).await;
@@ -645,7 +645,7 @@ async fn a_sliding_expiry_is_no_change_until_it_passes() {
         .await
         .unwrap();
     cluster.write(OWNER, insert("a")).await;
-    let mut watcher = cluster.watch(STAND_IN, contains("a"), "a").await;
+    let mut watcher = cluster.watch(FALLBACK, contains("a"), "a").await;
 
     for other in ["b", "c", "d"] {
         watcher.sleeps_through(insert(other), 2 * SECOND).await;

@@ -11,7 +11,7 @@ use dynamokv::api::{
 use dynamokv::objects::seal;
 use dynamokv::vclock::{ActorId, Dot, Epoch};
 
-use super::shop::{OWNER, STAND_IN, Shop, add, delete, expire, key, put, remove};
+use super::shop::{FALLBACK, OWNER, Shop, add, delete, expire, key, put, remove};
 
 impl Shop {
     async fn write(&self, key: &str, sort: Option<Bytes>) {
@@ -62,7 +62,7 @@ async fn the_delete_of_a_key_takes_all_its_data_in_as_many_requests_as_it_needs(
     while let Some(from) = next {
         let mut delete = DeleteKey::default();
         delete.from = from;
-        let deleted = shop.delete_key(STAND_IN, delete).await;
+        let deleted = shop.delete_key(FALLBACK, delete).await;
         counts.push(deleted.count);
         next = deleted.next;
     }
@@ -79,9 +79,9 @@ async fn the_delete_of_a_key_takes_all_its_data_in_as_many_requests_as_it_needs(
 async fn a_cart_is_deleted_on_the_small_side_of_a_partition() {
     let shop = Shop::open().await;
     shop.map(OWNER, add("milk", 1)).await;
-    shop.cut(&[OWNER, STAND_IN]).await;
+    shop.cut(&[OWNER, FALLBACK]).await;
 
-    let deleted = shop.delete_key(STAND_IN, DeleteKey::default()).await;
+    let deleted = shop.delete_key(FALLBACK, DeleteKey::default()).await;
     assert_eq!((deleted.count, deleted.degraded), (1, true));
 
     shop.cut(&[]).await;
@@ -93,7 +93,7 @@ async fn narrower_deletes_name_or_spare_the_rest() {
     let shop = Shop::open().await;
     shop.fill(40).await;
 
-    for (at, is_retry) in [(OWNER, false), (STAND_IN, true)] {
+    for (at, is_retry) in [(OWNER, false), (FALLBACK, true)] {
         let mut delete = Delete::default();
         delete.replace = true;
         let mut mutation = api::Mutation::new(api::Action::Delete(delete));
@@ -153,11 +153,11 @@ async fn a_removal_whose_read_ends_after_its_deadline_changes_nothing() {
         .into_iter()
         .chain([DeleteRange::default().into(), DeleteKey::default().into()])
     {
-        let now_ms = shop.map(STAND_IN, Action::Kinds).await.clock_ms.unwrap();
+        let now_ms = shop.map(FALLBACK, Action::Kinds).await.clock_ms.unwrap();
         *removal.deadline_of_removal().unwrap() = Some(now_ms + 50);
 
         let request = Request::new("shop", "cart", removal);
-        let refusal = shop.ask::<Response>(STAND_IN, request).await.unwrap_err();
+        let refusal = shop.ask::<Response>(FALLBACK, request).await.unwrap_err();
         assert_eq!(refusal.reason, Reason::TooLate);
         assert!(refusal.clock_ms >= Some(now_ms + 100));
     }

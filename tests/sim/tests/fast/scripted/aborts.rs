@@ -179,7 +179,7 @@ fn a_member_and_a_joiner_are_no_write_quorum() {
 
         cluster.count_writable(&keys).await == 0
     }
-    check!(scenario, JoinerStandsIn);
+    check!(scenario, JoinerIsFallback);
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_member_and_a_leaver_take_every_write() {
 
         cluster.count_writable(&keys).await == keys.len()
     }
-    check!(scenario, StandInsShared);
+    check!(scenario, FallbacksShared);
 }
 
 #[test]

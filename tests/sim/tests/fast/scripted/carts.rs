@@ -18,11 +18,11 @@ const TTL: Duration = Duration::from_secs(30);
 const SWEPT_AFTER: Duration = Duration::from_secs(110);
 
 #[test]
-fn a_cart_that_only_stand_ins_extend_is_whole_after_healing() {
+fn a_cart_that_only_fallbacks_extend_is_whole_after_healing() {
     async fn scenario() -> bool {
         let shop = Shop::open().await;
         shop.put(shop.owner, "milk").await;
-        shop.extend_on_stand_ins(SWEPT_AFTER).await;
+        shop.extend_on_fallbacks(SWEPT_AFTER).await;
         assert!(shop.fields().await.is_empty());
 
         shop.heal().await;
@@ -38,7 +38,7 @@ fn a_write_that_finds_a_cart_expired_takes_nothing_from_its_extension() {
         let shop = Shop::open().await;
         shop.put(shop.owner, "milk").await;
         shop.add(shop.owner, "tea", 6).await;
-        shop.extend_on_stand_ins(TTL + A_WHILE).await;
+        shop.extend_on_fallbacks(TTL + A_WHILE).await;
         assert_eq!(shop.add(shop.owner, "tea", 1).await, Some(1));
 
         shop.heal().await;
@@ -53,7 +53,7 @@ fn a_number_starts_anew_when_its_cart_has_expired() {
     async fn scenario() -> bool {
         let shop = Shop::open().await;
         shop.add(shop.owner, "tea", 6).await;
-        shop.cut_off_stand_ins();
+        shop.cut_off_fallbacks();
         sleep(TTL + A_WHILE).await;
 
         shop.add(shop.owner, "tea", 1).await;
@@ -67,9 +67,9 @@ fn a_write_that_reaches_no_replica_does_not_revive_an_expired_cart() {
     async fn scenario() -> bool {
         let shop = Shop::open().await;
         shop.put(shop.owner, "milk").await;
-        shop.cut_off_stand_ins();
+        shop.cut_off_fallbacks();
         sleep(TTL + A_WHILE).await;
-        shop.put(shop.stand_ins[0], "eggs").await;
+        shop.put(shop.fallbacks[0], "eggs").await;
 
         shop.heal().await;
         shop.fields().await == ["eggs"]
@@ -81,11 +81,11 @@ fn a_write_that_reaches_no_replica_does_not_revive_an_expired_cart() {
 fn a_removal_fails_if_its_degraded_read_has_missed_the_field() {
     async fn scenario() -> bool {
         let shop = Shop::open().await;
-        let (alone, near) = (shop.owner, shop.stand_ins[0]);
+        let (alone, near) = (shop.owner, shop.fallbacks[0]);
         let world = &shop.cluster.world;
         world.network(|network| network.isolate(&[alone, near]));
         sleep(A_WHILE).await;
-        shop.put(shop.stand_ins[1], "milk").await;
+        shop.put(shop.fallbacks[1], "milk").await;
 
         let removal = Crdt::new(Kind::Map, Action::Remove(vec!["milk".into()]));
         let removed = shop.send(alone, removal).await;
@@ -131,7 +131,7 @@ fn a_removal_that_reads_after_its_deadline_takes_nothing() {
         let mut removal = Crdt::new(Kind::Map, Action::Delete { from: Bytes::new() });
         removal.attempt.deadline_ms = Some(clock_ms + PATIENCE.as_millis() as u64);
 
-        let slow = shop.stand_ins[0];
+        let slow = shop.fallbacks[0];
         let until = world.now() + 2 * PATIENCE;
         world.network(|network| network.hold(Place::Node(slow), Place::Everybody, until));
         let next_write = async {
@@ -153,7 +153,7 @@ fn a_size_counts_a_field_that_one_of_its_owners_has_missed() {
         shop.put(shop.owner, "milk").await;
 
         world.network(|network| network.isolate(&[shop.owner]));
-        shop.put(shop.stand_ins[0], "eggs").await;
+        shop.put(shop.fallbacks[0], "eggs").await;
         world.network(|network| network.isolate(&[]));
 
         let size = Crdt::new(Kind::Map, Action::Size { from: Bytes::new() });
@@ -166,7 +166,7 @@ fn a_size_counts_a_field_that_one_of_its_owners_has_missed() {
 struct Shop {
     cluster: Cluster,
     owner: usize,
-    stand_ins: Vec<usize>,
+    fallbacks: Vec<usize>,
 }
 
 impl Shop {
@@ -185,29 +185,29 @@ impl Shop {
                 .owners(token)
                 .contains(&cluster.node(*place).id())
         };
-        let (owners, stand_ins): (Vec<_>, _) = cluster.world.running().into_iter().partition(owns);
+        let (owners, fallbacks): (Vec<_>, _) = cluster.world.running().into_iter().partition(owns);
         Self {
             cluster,
             owner: owners[0],
-            stand_ins,
+            fallbacks,
         }
     }
 
-    /// Cuts the stand-ins off, and writes `eggs` there again and again.
-    async fn extend_on_stand_ins(&self, time: Duration) {
-        self.cut_off_stand_ins();
+    /// Cuts the fallbacks off, and writes `eggs` there again and again.
+    async fn extend_on_fallbacks(&self, time: Duration) {
+        self.cut_off_fallbacks();
 
         let world = &self.cluster.world;
         let until = world.now() + time;
         while world.now() < until {
             sleep(A_WHILE).await;
-            self.put(self.stand_ins[0], "eggs").await;
+            self.put(self.fallbacks[0], "eggs").await;
         }
     }
 
-    fn cut_off_stand_ins(&self) {
+    fn cut_off_fallbacks(&self) {
         let world = &self.cluster.world;
-        world.network(|network| network.isolate(&self.stand_ins));
+        world.network(|network| network.isolate(&self.fallbacks));
     }
 
     async fn heal(&self) {
@@ -228,7 +228,7 @@ impl Shop {
         self.send(place, add).await.unwrap().elements[0].number
     }
 
-    /// Writes a plain value through a stand-in.
+    /// Writes a plain value through a fallback.
     async fn put_value(
         &self,
         key: &'static str,
@@ -238,7 +238,7 @@ impl Shop {
         write.value = Some("plain".into());
         write.deadline_ms = deadline_ms;
 
-        let service = self.cluster.node(self.stand_ins[0]).service();
+        let service = self.cluster.node(self.fallbacks[0]).service();
         let request = Request::new(KEYSPACE, key, write);
         service.send(&Trusted, request).await
     }

@@ -120,7 +120,7 @@ fn the_two_sides_of_a_partition_do_not_open_two_changes() {
 }
 
 #[test]
-fn a_node_that_leaves_gives_the_copies_for_an_absent_owner_to_stand_ins() {
+fn a_node_that_leaves_gives_the_copies_for_an_absent_owner_to_fallbacks() {
     async fn scenario() -> bool {
         let cluster = Cluster::form(5, &[]).await;
         let keys = cluster.put_keys(0, "app").await;

@@ -10,7 +10,7 @@ use super::*;
 const NEW: Set = 0b01011;
 const JOINER: usize = 3;
 /// A member of the old ring that owns nothing.
-const STAND_IN: usize = 4;
+const FALLBACK: usize = 4;
 /// The owner for which a hint may be left.
 const TARGET: usize = 2;
 
@@ -20,7 +20,7 @@ enum AbortRule {
     VotesAreDurable,
     ReadsAwaitCommit,
     CommitAwaitsJoiner,
-    OnlyOldMembersStandIn,
+    OnlyOldMembersAreFallbacks,
     AbortTakesNumber,
     GainsLapse,
 }
@@ -136,8 +136,8 @@ impl AbortModel {
     }
 
     fn leave_hint(&self, mut run: Run) -> Option<Run> {
-        let is_member = self.follows(AbortRule::OnlyOldMembersStandIn);
-        run.holder = Some(if is_member { STAND_IN } else { JOINER });
+        let is_member = self.follows(AbortRule::OnlyOldMembersAreFallbacks);
+        run.holder = Some(if is_member { FALLBACK } else { JOINER });
         (run.state.has_write >> TARGET & 1 == 0).then_some(run)
     }
 
@@ -156,7 +156,7 @@ impl AbortModel {
         } = run.state;
         let have_reads_moved = progress.furthest() >= Some(Stage::ReadNew);
         let counted = acknowledged | Set::from(run.holder.is_some()) << TARGET;
-        let in_old_ring = has_write | Set::from(run.holder == Some(STAND_IN)) << TARGET;
+        let in_old_ring = has_write | Set::from(run.holder == Some(FALLBACK)) << TARGET;
 
         if have_reads_moved && run.back != 0 {
             Err("a node reads from an aborted ring")
@@ -244,7 +244,7 @@ fn each_rule_of_the_verdict_is_needed() {
         AbortRule::VotesAreDurable,
         AbortRule::ReadsAwaitCommit,
         AbortRule::CommitAwaitsJoiner,
-        AbortRule::OnlyOldMembersStandIn,
+        AbortRule::OnlyOldMembersAreFallbacks,
         AbortRule::AbortTakesNumber,
         AbortRule::GainsLapse,
     ] {

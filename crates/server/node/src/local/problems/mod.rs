@@ -130,7 +130,7 @@ kinds! {
          restart"
     DiskFull "disk-full" Degraded after 0:
         "the disk is full: this node refuses writes other than deletes until there is room. If \
-         all replicas of a key are full, reads and deletes miss the writes that wait on stand-ins"
+         all replicas of a key are full, reads and deletes miss the writes that wait on fallbacks"
         => "add nodes, clear a keyspace, delete large values or snapshots, or enlarge the disk; no \
          restart is needed. Deleting small values frees no space until their tombstones are \
          removed"

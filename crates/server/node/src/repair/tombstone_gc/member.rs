@@ -47,7 +47,7 @@ pub(crate) async fn answer(
     for (key, hash) in &request.tombstones {
         let owned = view.read_ring().owners(key.token()).contains(&view.me);
 
-        // A stand-in may have missed writes, and cannot hand its copy over to an absent owner.
+        // A fallback may have missed writes, and cannot hand its copy over to an absent owner.
         let may_go = |state: &State, of_state: StateHash| {
             let is_tombstone = of_state == *hash && lives_until(state) == 0;
             let schedule = schedule.as_ref().filter(|_| !owned);

@@ -3,7 +3,7 @@
 //! The first live owner of a partition collects its tombstones. Each goes through these steps:
 //!
 //! 1. **Wait** until the operations that began before the delete have ended ([`ripe_after`]).
-//! 2. **Confirm.** Every member is asked, since a stand-in or a former owner may have an old value
+//! 2. **Confirm.** Every member is asked, since a fallback or a former owner may have an old value
 //!    too. An owner agrees if it has exactly this tombstone, any other member if it has that or
 //!    nothing. If all agree, the collector saves the time and the number of the ring.
 //! 3. **Wait for the grace time.** After it, any copy of a disk that still has the old value is too
@@ -16,7 +16,7 @@
 //! it. [`answer`] is the side of the members that are asked.
 //!
 //! While a member is absent or a membership change is open, only [`obsolete`] tombstones go, by step
-//! 4 among the live members. Stand-ins then delete their copies and hints too. Other tombstones
+//! 4 among the live members. Fallbacks then delete their copies and hints too. Other tombstones
 //! leave the agenda until the [`Presence`] changes.
 //!
 //! Invariant: a tombstone that is not obsolete is deleted only after every member has agreed,
@@ -358,7 +358,7 @@ impl Collector<'_> {
             step
         };
 
-        // While all members are there, stand-ins lose their copies by delivering them.
+        // While all members are there, fallbacks lose their copies by delivering them.
         let mut nodes = self.presence.live.clone();
         if step == CollectStep::Drop && self.presence.is_complete() {
             let owners = self.view.current.owners(token);

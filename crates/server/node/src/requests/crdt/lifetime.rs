@@ -205,7 +205,7 @@ impl CrdtRequest<'_> {
         self.lifetime.state.is_some() && !self.response.degraded
     }
 
-    /// Asks the live nodes for their copies. Just after a partition has healed, only a stand-in or
+    /// Asks the live nodes for their copies. Just after a partition has healed, only a fallback or
     /// the third replica may know that the key is in use.
     async fn join_extensions(&self, state: &mut State) -> Result<(), Error> {
         let core = self.core;

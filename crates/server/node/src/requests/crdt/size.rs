@@ -42,7 +42,7 @@ pub(crate) struct SumRange {
     /// The time of the sender, so that the same values have expired on all owners.
     #[prost(uint64, tag = "4")]
     now_ms: u64,
-    /// Whether the receiver is asked as a stand-in. Its answer only shows that it can be reached.
+    /// Whether the receiver is asked as a fallback. Its answer only shows that it can be reached.
     #[prost(bool, tag = "5")]
     as_fallback: bool,
 }
@@ -219,7 +219,7 @@ impl Scan for Summing<'_> {
         Some(self.key.keyspace().as_str())
     }
 
-    /// The pages decide whether stand-ins know enough.
+    /// The pages decide whether fallbacks know enough.
     fn is_empty(_: &Sums) -> bool {
         false
     }

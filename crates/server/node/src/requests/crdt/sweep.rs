@@ -3,7 +3,7 @@
 //! The first owner of a key sweeps it, once the requests from before its expiry have ended:
 //!
 //! 1. All other members that are no owners confirm that they hold nothing of the key.
-//! 2. The [`Lifetime`] is read from all owners. They have what a stand-in delivered before step 1.
+//! 2. The [`Lifetime`] is read from all owners. They have what a fallback delivered before step 1.
 //! 3. The elements that it hides are removed from all owners.
 //! 4. The lifetime is deleted, or marked as swept if the key is in use again. Before it is deleted,
 //!    a string whose own end it overrides is written again without that end.

@@ -59,7 +59,7 @@ pub(super) struct GatheredCopy {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// Members that may hand copies over: stand-ins, and nodes that gain or lose the partition.
+    /// Members that may hand copies over: fallbacks, and nodes that gain or lose the partition.
     Holders,
     /// The nearest owner, which sends all its copies.
     FirstOwner,

@@ -53,9 +53,9 @@ impl ScanQuorums {
             }
         }
 
-        // Half of the owners can make up any W with the stand-ins of their zone.
-        let has_stand_ins = ring.members().len() > replicas;
-        let least = if has_stand_ins { majority(replicas) } else { 1 };
+        // Half of the owners can make up any W with the fallbacks of their zone.
+        let has_fallbacks = ring.members().len() > replicas;
+        let least = if has_fallbacks { majority(replicas) } else { 1 };
         let covering = if has_several_zones(ring) {
             covering(ring, write_quorum).max(least)
         } else {

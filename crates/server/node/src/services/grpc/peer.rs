@@ -285,16 +285,16 @@ impl Services {
     }
 
     fn read(&self, read: &ReplicaRead) -> Result<ReplicaAnswer, ReplicaError> {
-        if !read.as_fallback || !self.may_stand_in(&read.key) {
+        if !read.as_fallback || !self.may_be_fallback(&read.key) {
             self.check_ordinary(&read.key)?;
         }
         self.core.cluster.check_not_behind(&read.fence)?;
         self.core.replica.read(read)
     }
 
-    /// Returns whether this node answers a read as a stand-in. For a late key only owners do, which
+    /// Returns whether this node answers a read as a fallback. For a late key only owners do, which
     /// the repair of damage asks in this way. Others would help an outdated coordinator to a quorum.
-    fn may_stand_in(&self, key: &ObjectKey) -> bool {
+    fn may_be_fallback(&self, key: &ObjectKey) -> bool {
         let core = &self.core;
         if !core.keyspaces.is_superseded(key.keyspace()) {
             return true;

@@ -80,9 +80,9 @@ fn interpret<T>(
     let failed = |error| Reply::error(format!("ERR the interpreter failed: {error}"));
     let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
     let lua = Lua::new_with(libraries, LuaOptions::new()).map_err(failed)?;
-    let stand_in = Key::none(*key.context());
+    let fallback = Key::none(*key.context());
     let result =
-        Session::begin(&lua, mem::replace(key, stand_in), may_write).and_then(|()| job(&lua));
+        Session::begin(&lua, mem::replace(key, fallback), may_write).and_then(|()| job(&lua));
     if let Err(error) = &result {
         errors::note_out_of_memory(&lua, error);
     }

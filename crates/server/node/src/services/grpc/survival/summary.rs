@@ -177,7 +177,7 @@ fn requests(loss: Loss<u32>, partitions: u32) -> String {
 fn lost_writes(loss: Loss<u32>, partitions: u32) -> String {
     let kinds = [
         ("the latest writes can be lost", loss.loses_writes),
-        ("writes to stand-ins can be lost", loss.loses_hinted_writes),
+        ("writes to fallbacks can be lost", loss.loses_hinted_writes),
     ];
     effects(&kinds, partitions, "no write is lost")
 }
