@@ -94,7 +94,7 @@ pub async fn create<C: Cluster>(
     let backup = draft
         .write_manifest(shards, cluster.now_ms(), verify)
         .await?;
-    if let Err(error) = Draft::tidy(&backup.place).await {
+    if let Err(error) = Draft::tidy(&backup.location).await {
         cluster.tell(&format!(
             "warning: the progress files were not deleted, which is harmless: {error}"
         ));
@@ -202,10 +202,10 @@ impl<C: Cluster> Creation<'_, C> {
         }
 
         if is_demanded {
-            let place = &self.repository.place;
+            let location = &self.repository.location;
             return Err(Error::Lacking {
                 reason: format!(
-                    "{place} has no unfinished backup with these options and keyspaces"
+                    "{location} has no unfinished backup with these options and keyspaces"
                 ),
                 advice: "leave out --resume to begin one".to_owned(),
             });
@@ -234,7 +234,7 @@ impl<C: Cluster> Creation<'_, C> {
 
         for _ in 0..seconds {
             self.cluster.pause(Duration::from_secs(1)).await;
-            let (now, _) = Repository::open(self.repository.place.clone()).await?;
+            let (now, _) = Repository::open(self.repository.location.clone()).await?;
             if !matches!(now.found.get(name), Some(Found::Unfinished(_, ms)) if *ms == saved_ms) {
                 return Ok(false);
             }
@@ -303,6 +303,6 @@ impl<C: Cluster> Creation<'_, C> {
         share.set(1.0);
         Ok(writer
             .finish()
-            .ok_or_else(|| Error::Unfinished(draft.place.to_string()))?)
+            .ok_or_else(|| Error::Unfinished(draft.location.to_string()))?)
     }
 }

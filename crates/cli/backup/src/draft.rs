@@ -2,12 +2,12 @@
 
 use crate::manifest::{self, MANIFEST, PLAN, PRUNED};
 use crate::write::Progress;
-use crate::{Backup, Error, Manifest, Place, Result, SHARDS, Shard, ShardWriter};
+use crate::{Backup, Error, Location, Manifest, Result, SHARDS, Shard, ShardWriter};
 
 /// A backup without its manifest. Dropping it leaves files from which it can be continued.
 #[derive(Debug)]
 pub struct Draft {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) manifest: Manifest,
     pub(crate) base: Option<Backup>,
     pub(crate) run: String,
@@ -18,26 +18,26 @@ pub struct Draft {
 impl Draft {
     /// Writes the plan of a backup into a new directory of `parent`.
     pub(crate) async fn begin(
-        parent: &Place,
+        parent: &Location,
         mut manifest: Manifest,
         base: Option<Backup>,
         random: u32,
     ) -> Result<Self> {
         manifest.base = base.as_ref().map(|base| base.manifest.as_base());
-        let place = parent.child(&manifest.name);
-        manifest::save(&place, PLAN, manifest.format(), &manifest).await?;
+        let location = parent.child(&manifest.name);
+        manifest::save(&location, PLAN, manifest.format(), &manifest).await?;
         let progress = vec![Progress::default(); SHARDS as usize];
-        Ok(Self::new(place, (manifest, progress), base, random))
+        Ok(Self::new(location, (manifest, progress), base, random))
     }
 
     pub(crate) fn new(
-        place: Place,
+        location: Location,
         (manifest, progress): (Manifest, Vec<Progress>),
         base: Option<Backup>,
         random: u32,
     ) -> Self {
         Self {
-            place,
+            location,
             manifest,
             base,
             run: format!("{random:08x}"),
@@ -70,7 +70,7 @@ impl Draft {
             .write_manifest(shards.into(), now_ms, async |_| Ok(()))
             .await?;
         // The backup is complete even in a place that allows no deletes.
-        let _ = Self::tidy(&backup.place).await;
+        let _ = Self::tidy(&backup.location).await;
         Ok(backup.manifest().clone())
     }
 
@@ -86,14 +86,14 @@ impl Draft {
         manifest.shards = shards;
         manifest.ended_ms = now_ms;
         let mut backup = Backup {
-            place: self.place,
+            location: self.location,
             manifest: manifest.into(),
             base: None,
         };
 
         let verified = verify(&backup).await;
         if let Err(Error::Damaged { .. }) = verified {
-            backup.place.put(PRUNED, Default::default()).await?;
+            backup.location.put(PRUNED, Default::default()).await?;
         }
         verified?;
 
@@ -101,20 +101,20 @@ impl Draft {
             part.check_files().await?;
         }
 
-        if let Some(other) = manifest::load::<Manifest>(&backup.place, MANIFEST).await? {
+        if let Some(other) = manifest::load::<Manifest>(&backup.location, MANIFEST).await? {
             backup.manifest = other.into();
         } else {
             let own = backup.manifest();
-            manifest::save_copy(&backup.place, own).await?;
-            manifest::save(&backup.place, MANIFEST, own.format(), own).await?;
+            manifest::save_copy(&backup.location, own).await?;
+            manifest::save(&backup.location, MANIFEST, own.format(), own).await?;
         }
         Ok(backup)
     }
 
     /// Deletes the plan and the progress of a backup that has its manifest.
-    pub(crate) async fn tidy(place: &Place) -> Result<()> {
+    pub(crate) async fn tidy(location: &Location) -> Result<()> {
         let progress = (0..SHARDS).map(Progress::file_name);
-        place
+        location
             .delete(progress.chain([PLAN.to_owned()]).collect())
             .await
     }

@@ -3,10 +3,10 @@
 #[non_exhaustive]
 pub enum Error {
     /// The place or its settings are invalid: correct them.
-    #[error("{place}: {reason}")]
-    Place {
+    #[error("{location}: {reason}")]
+    Location {
         /// The place, as it was given.
-        place: String,
+        location: String,
         /// What is wrong.
         reason: String,
     },

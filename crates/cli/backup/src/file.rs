@@ -11,7 +11,7 @@ use dynamokv_storage::ObjectKey;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{Error, Manifest, Place, Result, Shard};
+use crate::{Error, Location, Manifest, Result, Shard};
 
 /// What a file has of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +74,7 @@ fn first_line(backup: &str, name: &str) -> String {
 
 /// Writes a file of records that each follow their length. Returns its size, and empties the buffer.
 pub(crate) async fn save(
-    place: &Place,
+    location: &Location,
     backup: &str,
     name: &str,
     records: &mut Vec<u8>,
@@ -86,14 +86,14 @@ pub(crate) async fn save(
     let checksum = xxh3_128(&bytes).to_le_bytes();
     bytes.extend(TRAILER.into_iter().chain(checksum));
     let size = bytes.len() as u64;
-    place.put(name, bytes.into()).await.map(|()| size)
+    location.put(name, bytes.into()).await.map(|()| size)
 }
 
 /// Checks a file, and returns its records.
-pub(crate) async fn load(place: &Place, backup: &str, name: &str) -> Result<Bytes> {
-    let bytes = place.get(name).await?;
-    let bytes = bytes.ok_or_else(|| place.damaged(name, "is missing"))?;
-    unpack(&bytes, &first_line(backup, name)).map_err(|reason| place.damaged(name, reason))
+pub(crate) async fn load(location: &Location, backup: &str, name: &str) -> Result<Bytes> {
+    let bytes = location.get(name).await?;
+    let bytes = bytes.ok_or_else(|| location.damaged(name, "is missing"))?;
+    unpack(&bytes, &first_line(backup, name)).map_err(|reason| location.damaged(name, reason))
 }
 
 fn unpack(bytes: &[u8], line: &str) -> Result<Bytes, String> {
@@ -127,7 +127,7 @@ fn unpack(bytes: &[u8], line: &str) -> Result<Bytes, String> {
 /// Reads the files of one shard, one at a time.
 #[derive(Debug)]
 pub(crate) struct Files {
-    place: Place,
+    location: Location,
     backup: String,
     names: VecDeque<String>,
     name: String,
@@ -144,9 +144,9 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    pub(crate) fn new(place: &Place, manifest: &Manifest, shard: u32, kind: Kind) -> Self {
+    pub(crate) fn new(location: &Location, manifest: &Manifest, shard: u32, kind: Kind) -> Self {
         Self {
-            place: place.clone(),
+            location: location.clone(),
             backup: manifest.name.clone(),
             names: kind.names(manifest, shard),
             name: String::new(),
@@ -164,7 +164,7 @@ impl Files {
         while self.next.is_none() {
             if !self.rest.is_empty() {
                 let damaged = |reason| {
-                    self.place
+                    self.location
                         .damaged(&self.name, format!("is damaged: {reason}"))
                 };
                 // A copy, since a part would keep the whole file in memory.
@@ -193,14 +193,19 @@ impl Files {
     }
 
     async fn load(&mut self, name: &str) -> Result<Bytes> {
-        let loaded = load(&self.place, &self.backup, name).await;
+        let loaded = load(&self.location, &self.backup, name).await;
         self.lacks_values = loaded.is_err();
         let error = match loaded {
             Err(error) if self.salvages => error,
             loaded => return loaded,
         };
 
-        let keys = load(&self.place, &self.backup, &name.replace(".data.", ".keys.")).await;
+        let keys = load(
+            &self.location,
+            &self.backup,
+            &name.replace(".data.", ".keys."),
+        )
+        .await;
         if keys.is_err() {
             self.follows_gap = true;
             self.gaps.push(error);

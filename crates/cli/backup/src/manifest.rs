@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{Error, Gaps, Place, Result, file};
+use crate::{Error, Gaps, Location, Result, file};
 
 /// The latest format that this release reads. It writes the earliest one that a backup allows.
 pub const FORMAT: u64 = 3;
@@ -346,31 +346,34 @@ impl Manifest {
 
 /// Writes a JSON file with format and checksum.
 pub(crate) async fn save(
-    place: &Place,
+    location: &Location,
     name: &str,
     format: u64,
     content: &impl Serialize,
 ) -> Result<()> {
     let content = json!(content);
     let file = json!({ "format": format, "checksum": checksum(&content), "content": content });
-    place.put(name, format!("{file:#}\n").into()).await
+    location.put(name, format!("{file:#}\n").into()).await
 }
 
 /// Reads a file of [`save`]; `None` if it does not exist.
-pub(crate) async fn load<T: DeserializeOwned>(place: &Place, name: &str) -> Result<Option<T>> {
-    let Some(bytes) = place.get(name).await? else {
+pub(crate) async fn load<T: DeserializeOwned>(
+    location: &Location,
+    name: &str,
+) -> Result<Option<T>> {
+    let Some(bytes) = location.get(name).await? else {
         return Ok(None);
     };
-    let damaged = |error| place.damaged(name, format!("is cut or damaged: {error}"));
+    let damaged = |error| location.damaged(name, format!("is cut or damaged: {error}"));
     let mut file: Value = serde_json::from_slice(&bytes).map_err(damaged)?;
     match file["format"].as_u64() {
-        None => return Err(place.damaged(name, "is not a file of a DynamoKV backup")),
+        None => return Err(location.damaged(name, "is not a file of a DynamoKV backup")),
         Some(format) if format > FORMAT => {
-            let path = place.child(name).to_string();
+            let path = location.child(name).to_string();
             return Err(Error::LaterFormat { path, format });
         }
         Some(format) if format < FIRST_FORMAT || file["checksum"] != checksum(&file["content"]) => {
-            return Err(place.damaged(name, "is damaged: its checksum differs"));
+            return Err(location.damaged(name, "is damaged: its checksum differs"));
         }
         Some(_) => {}
     }
@@ -378,16 +381,16 @@ pub(crate) async fn load<T: DeserializeOwned>(place: &Place, name: &str) -> Resu
 }
 
 /// Writes the copy of a manifest, from which a salvage can read it.
-pub(crate) async fn save_copy(place: &Place, manifest: &Manifest) -> Result<()> {
+pub(crate) async fn save_copy(location: &Location, manifest: &Manifest) -> Result<()> {
     let text = json!(manifest).to_string();
-    file::save(place, ".", MANIFEST_COPY, &mut text.into())
+    file::save(location, ".", MANIFEST_COPY, &mut text.into())
         .await
         .map(drop)
 }
 
 /// Returns `None` if there is no intact copy.
-pub(crate) async fn load_copy(place: &Place) -> Option<Manifest> {
-    serde_json::from_slice(&file::load(place, ".", MANIFEST_COPY).await.ok()?).ok()
+pub(crate) async fn load_copy(location: &Location) -> Option<Manifest> {
+    serde_json::from_slice(&file::load(location, ".", MANIFEST_COPY).await.ok()?).ok()
 }
 
 fn checksum(content: &Value) -> String {

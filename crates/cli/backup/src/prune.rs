@@ -105,11 +105,11 @@ impl Repository {
         }
 
         for name in names.iter().chain(&self.pruned) {
-            let place = self.place.child(name);
+            let location = self.location.child(name);
             if !self.pruned.contains(name) {
-                place.put(PRUNED, Bytes::new()).await?;
-                place.delete(vec![MANIFEST.to_owned()]).await?;
-            } else if place.get(PRUNED).await?.is_none() {
+                location.put(PRUNED, Bytes::new()).await?;
+                location.delete(vec![MANIFEST.to_owned()]).await?;
+            } else if location.get(PRUNED).await?.is_none() {
                 // A backup may be beginning there.
                 continue;
             }
@@ -119,11 +119,11 @@ impl Repository {
                     || file == PLAN
                     || [".zst", ".partial"].iter().any(|end| file.ends_with(end))
             };
-            let files = place.list().await?.files;
-            place
+            let files = location.list().await?.files;
+            location
                 .delete(files.into_keys().filter(is_ours).collect())
                 .await?;
-            place.delete(vec![PRUNED.to_owned()]).await?;
+            location.delete(vec![PRUNED.to_owned()]).await?;
         }
         Ok(())
     }

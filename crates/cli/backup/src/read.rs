@@ -6,12 +6,12 @@ use std::sync::Arc;
 use dynamokv_proto::pb::Record;
 
 use crate::file::{self, Files, Kind};
-use crate::{Error, Manifest, Place, Result, SHARDS};
+use crate::{Error, Location, Manifest, Result, SHARDS};
 
 /// A backup that has its manifest, and its base if it needs one. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Backup {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) manifest: Arc<Manifest>,
     pub(crate) base: Option<Box<Backup>>,
 }
@@ -50,7 +50,7 @@ impl Backup {
         });
         let files: Vec<_> = files.collect();
         for (done, (backup, name)) in (1..).zip(&files) {
-            file::load(&backup.place, &backup.manifest.name, name).await?;
+            file::load(&backup.location, &backup.manifest.name, name).await?;
             passed(f64::from(done) / files.len() as f64);
         }
         Ok(())
@@ -62,13 +62,13 @@ impl Backup {
     /// [`Error::Damaged`] names what is missing or cut.
     pub async fn check_files(&self) -> Result<()> {
         for backup in self.with_base() {
-            let place = &backup.place;
+            let location = &backup.location;
             let manifest = &backup.manifest;
-            let present = place.list().await?.files;
+            let present = location.list().await?.files;
             for (number, shard) in (0..).zip(&manifest.shards) {
                 let size = |name: String| {
                     let size = present.get(&name);
-                    size.ok_or_else(|| place.damaged(&name, "is missing"))
+                    size.ok_or_else(|| location.damaged(&name, "is missing"))
                 };
                 let bytes: u64 = backup
                     .names(Kind::counted(manifest), number)
@@ -76,7 +76,7 @@ impl Backup {
                     .sum::<Result<_>>()?;
                 if bytes != shard.stored_bytes {
                     let reason = format!("have {bytes} bytes, not {}", shard.stored_bytes);
-                    return Err(place.damaged(&format!("{number:02}-*.zst"), reason));
+                    return Err(location.damaged(&format!("{number:02}-*.zst"), reason));
                 }
             }
         }
@@ -84,7 +84,7 @@ impl Backup {
     }
 
     pub(crate) fn files(&self, shard: u32, kind: Kind) -> Files {
-        Files::new(&self.place, &self.manifest, shard, kind)
+        Files::new(&self.location, &self.manifest, shard, kind)
     }
 
     fn with_base(&self) -> impl Iterator<Item = &Self> {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use crate::manifest::{self, MANIFEST, PLAN, PRUNED};
 use crate::name::{self, is_name, order};
 use crate::write::Progress;
-use crate::{Backup, Draft, Error, Manifest, Place, Result, SHARDS};
+use crate::{Backup, Draft, Error, Location, Manifest, Result, SHARDS};
 
 /// The backups that a place had when it was opened.
 #[derive(Debug)]
 pub struct Repository {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     /// By the names of their directories.
     pub(crate) found: BTreeMap<String, Found>,
     /// The directories whose deletion was interrupted.
@@ -46,19 +46,19 @@ impl Repository {
     ///
     /// # Errors
     /// [`Error::Access`] for the place itself. A backup that cannot be read is [`Found::Unreadable`].
-    pub async fn open(mut place: Place) -> Result<(Self, Option<String>)> {
-        let mut listing = place.list().await?;
+    pub async fn open(mut location: Location) -> Result<(Self, Option<String>)> {
+        let mut listing = location.list().await?;
         let mut named = None;
 
         let is_backup = [MANIFEST, PLAN]
             .iter()
             .any(|name| listing.files.contains_key(*name));
-        let parent = place
+        let parent = location
             .parent()
             .filter(|(_, name)| is_backup || is_name(name));
         if let Some((parent, name)) = parent {
             listing = parent.list().await?;
-            place = parent;
+            location = parent;
             named = Some(name);
         }
 
@@ -66,7 +66,7 @@ impl Repository {
         let mut pruned = Vec::new();
         for name in listing.directories {
             if is_name(&name) || Some(&name) == named.as_ref() {
-                match look(&place.child(&name)).await {
+                match look(&location.child(&name)).await {
                     Ok(Some(state)) => drop(found.insert(name, state)),
                     Ok(None) => pruned.push(name),
                     Err(error) => drop(found.insert(name, Found::Unreadable(error))),
@@ -76,7 +76,7 @@ impl Repository {
 
         Ok((
             Self {
-                place,
+                location,
                 found,
                 pruned,
             },
@@ -112,20 +112,24 @@ impl Repository {
     /// It does not exist, cannot be read or lacks its base. Without a name also
     /// [`Error::Ambiguous`].
     pub fn choose(&self, name: Option<&str>) -> Result<Backup> {
-        let place = &self.place;
+        let location = &self.location;
         let Some(name) = name else {
             return self.choose(Some(self.latest(&BTreeSet::new())?));
         };
         let manifest = match self.found.get(name) {
             Some(Found::Complete(manifest)) => Arc::clone(manifest),
             Some(Found::Unfinished(..)) => {
-                return Err(Error::Unfinished(place.child(name).to_string()));
+                return Err(Error::Unfinished(location.child(name).to_string()));
             }
             Some(Found::Unreadable(error)) => return Err(error.clone()),
-            None => return Err(Error::NotFound(format!("{place} has no backup {name:?}"))),
+            None => {
+                return Err(Error::NotFound(format!(
+                    "{location} has no backup {name:?}"
+                )));
+            }
         };
         Ok(Backup {
-            place: place.child(name),
+            location: location.child(name),
             base: self.base_of(&manifest)?.map(Box::new),
             manifest,
         })
@@ -147,13 +151,13 @@ impl Repository {
             false => !one.is_same_series(other),
         };
 
-        let place = &self.place;
+        let location = &self.location;
         let mut complete = self.complete().rev().filter(|(_, manifest)| fits(manifest));
         if let Some((name, last)) = complete.next()
             && let Some((other, _)) = complete.find(|(_, other)| differ(other, last))
         {
             return Err(Error::Ambiguous(format!(
-                "{place} has backups of different clusters or keyspaces, such as {name} and {other}"
+                "{location} has backups of different clusters or keyspaces, such as {name} and {other}"
             )));
         }
 
@@ -165,7 +169,7 @@ impl Repository {
         });
         let (name, _) = ended
             .or(all.last())
-            .ok_or_else(|| Error::NotFound(format!("{place} has no backup")))?;
+            .ok_or_else(|| Error::NotFound(format!("{location} has no backup")))?;
         Ok(name)
     }
 
@@ -173,7 +177,7 @@ impl Repository {
     pub(crate) async fn salvage_manifests(&mut self) {
         for (name, found) in &mut self.found {
             if matches!(found, Found::Unreadable(_))
-                && let Some(copy) = manifest::load_copy(&self.place.child(name)).await
+                && let Some(copy) = manifest::load_copy(&self.location.child(name)).await
             {
                 *found = Found::Complete(copy.into());
             }
@@ -196,7 +200,7 @@ impl Repository {
                     "is missing or another backup, and {} has only what differs from it",
                     manifest.name
                 );
-                Err(self.place.damaged(&base.name, reason))
+                Err(self.location.damaged(&base.name, reason))
             }
         }
     }
@@ -217,7 +221,7 @@ impl Repository {
             .pop()
             .map(|(name, found)| order(name, found.manifest()));
         plan.name = name::after(last, &plan, random);
-        Draft::begin(&self.place, plan, base, random).await
+        Draft::begin(&self.location, plan, base, random).await
     }
 
     /// Continues an unfinished backup.
@@ -226,31 +230,31 @@ impl Repository {
     /// It is not unfinished, lacks its base, or a file of its progress is damaged.
     pub async fn resume(&self, name: &str, random: u32) -> Result<Draft> {
         let Some(Found::Unfinished(plan, _)) = self.found.get(name) else {
-            let place = &self.place;
+            let location = &self.location;
             return Err(Error::NotFound(format!(
-                "{place} has no unfinished backup {name:?}"
+                "{location} has no unfinished backup {name:?}"
             )));
         };
-        let place = self.place.child(name);
+        let location = self.location.child(name);
         let base = self.base_of(plan)?;
-        let saved = (Manifest::clone(plan), progress(&place).await?);
-        Ok(Draft::new(place, saved, base, random))
+        let saved = (Manifest::clone(plan), progress(&location).await?);
+        Ok(Draft::new(location, saved, base, random))
     }
 }
 
 /// Returns `None` for a directory that is being deleted, or is empty.
-async fn look(place: &Place) -> Result<Option<Found>> {
-    if let Some(manifest) = manifest::load::<Manifest>(place, MANIFEST).await? {
+async fn look(location: &Location) -> Result<Option<Found>> {
+    if let Some(manifest) = manifest::load::<Manifest>(location, MANIFEST).await? {
         return Ok(Some(Found::Complete(manifest.into())));
     }
-    let files = place.list().await?.files;
+    let files = location.list().await?.files;
     if files.contains_key(PRUNED) || files.keys().all(|name| name.starts_with("plan.json.")) {
         return Ok(None);
     }
-    match manifest::load::<Manifest>(place, PLAN).await? {
+    match manifest::load::<Manifest>(location, PLAN).await? {
         Some(plan) => {
             // A damaged progress matters only to a command that continues the backup.
-            let saved = progress(place)
+            let saved = progress(location)
                 .await
                 .unwrap_or_default()
                 .into_iter()
@@ -259,17 +263,17 @@ async fn look(place: &Place) -> Result<Option<Found>> {
             Ok(Some(Found::Unfinished(plan.into(), saved_ms)))
         }
         // It may have been completed meanwhile.
-        None => match manifest::load::<Manifest>(place, MANIFEST).await? {
+        None => match manifest::load::<Manifest>(location, MANIFEST).await? {
             Some(manifest) => Ok(Some(Found::Complete(manifest.into()))),
-            None => Err(place.damaged(MANIFEST, "is missing")),
+            None => Err(location.damaged(MANIFEST, "is missing")),
         },
     }
 }
 
-async fn progress(place: &Place) -> Result<Vec<Progress>> {
+async fn progress(location: &Location) -> Result<Vec<Progress>> {
     let mut all = Vec::new();
     for shard in 0..SHARDS {
-        let saved = manifest::load(place, &Progress::file_name(shard)).await?;
+        let saved = manifest::load(location, &Progress::file_name(shard)).await?;
         all.push(saved.unwrap_or_default());
     }
     Ok(all)

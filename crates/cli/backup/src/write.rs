@@ -117,7 +117,7 @@ impl<'a> ShardWriter<'a> {
             self.progress.saved_ms = now_ms;
             let name = Progress::file_name(self.number);
             manifest::save(
-                &self.draft.place,
+                &self.draft.location,
                 &name,
                 self.progress.format(),
                 &self.progress,
@@ -202,7 +202,7 @@ impl<'a> ShardWriter<'a> {
         let number = run.map_or(0, |run| run.files);
         for (kind, records) in [(Kind::Data, &mut self.data), (Kind::Keys, &mut self.keys)] {
             let name = kind.name(self.number, &draft.run, number);
-            let bytes = file::save(&draft.place, &draft.manifest.name, &name, records).await?;
+            let bytes = file::save(&draft.location, &draft.manifest.name, &name, records).await?;
             if Kind::counted(&draft.manifest).contains(&kind) {
                 shard.stored_bytes += bytes;
             }

@@ -20,7 +20,7 @@ pub(crate) enum BackupCommand {
     /// snapshot of one node instead, use `dynamokv restore`.
     Restore(RestoreBackupArgs),
     /// Lists the backups in a directory or in S3
-    List(BackupPlace),
+    List(BackupLocation),
     /// Reads and checks every file of a backup
     Verify(ChosenBackup),
     /// Deletes old backups, provided that the latest complete backup is intact
@@ -88,7 +88,7 @@ impl Owners {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct BackupPlace {
+pub(crate) struct BackupLocation {
     /// The directory or s3://BUCKET/PATH that contains the backups
     #[arg(long, value_name = "LOCATION")]
     pub(crate) from: String,
@@ -97,7 +97,7 @@ pub(crate) struct BackupPlace {
 #[derive(Debug, Args)]
 pub(crate) struct ChosenBackup {
     #[command(flatten)]
-    pub(crate) place: BackupPlace,
+    pub(crate) location: BackupLocation,
     /// Name of the backup, as shown by `dynamokv backup list` [default: the latest]
     #[arg(long, value_name = "NAME")]
     pub(crate) backup: Option<String>,
@@ -154,7 +154,7 @@ pub(crate) struct RestoreBackupArgs {
 #[derive(Debug, Args)]
 pub(crate) struct PruneArgs {
     #[command(flatten)]
-    pub(crate) place: BackupPlace,
+    pub(crate) location: BackupLocation,
     /// Number of recent backups to keep per cluster; the full backups they depend on are kept too
     #[arg(long, value_name = "NUMBER", value_parser = at_least_one)]
     pub(crate) keep: NonZeroUsize,

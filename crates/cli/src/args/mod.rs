@@ -26,7 +26,7 @@ mod variables;
 mod watch;
 
 pub(crate) use backup::{
-    BackupCommand, BackupPlace, ChosenBackup, CreateBackupArgs, PruneArgs, RestoreBackupArgs,
+    BackupCommand, BackupLocation, ChosenBackup, CreateBackupArgs, PruneArgs, RestoreBackupArgs,
 };
 pub(crate) use bench::{BENCH_KEYSPACE, BenchArgs, Mode};
 pub(crate) use certs::{

@@ -17,7 +17,7 @@ pub(crate) fn through(nodes: &[TestNode]) -> Dynamokv {
     Dynamokv::through(nodes.iter().map(TestNode::address))
 }
 
-pub(crate) fn place() -> (TempDir, String) {
+pub(crate) fn location() -> (TempDir, String) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory
         .path()
@@ -64,7 +64,7 @@ pub(crate) async fn fill(shell: &Dynamokv, keys: usize, value_bytes: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_delete_is_undone_only_by_an_overwrite() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let nodes = cluster(3).await;
     let shell = through(&nodes);
     for line in [
@@ -77,11 +77,11 @@ async fn a_wrong_delete_is_undone_only_by_an_overwrite() {
     }
     let before = export(&shell, "default").await;
     let context = run(&shell, "get cart").await["context"].clone();
-    run(&shell, &format!("backup create --to {place}")).await;
+    run(&shell, &format!("backup create --to {location}")).await;
     run(&shell, "delete cart").await;
     run(&shell, "put name bob").await;
 
-    let restore = format!("backup restore --from {place}");
+    let restore = format!("backup restore --from {location}");
     let changed = export(&shell, "default").await;
     assert_eq!(fails(&shell, &format!("{restore} --yes")).await.0, 6);
     assert_eq!(fails(&shell, &format!("{restore} --overwrite")).await.0, 7);
@@ -107,7 +107,7 @@ async fn a_wrong_delete_is_undone_only_by_an_overwrite() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let ahead = single_ahead(24).await;
     let old = Dynamokv::through([ahead.address()]);
     run(&old, "keyspace create locks --kind linearizable").await;
@@ -121,7 +121,7 @@ async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
     ] {
         run(&old, line).await;
     }
-    let create = format!("backup create --to {place}");
+    let create = format!("backup create --to {location}");
     assert_eq!(run(&old, &create).await["kind"], "full");
     let released = run(&old, "delete -k locks gone").await["version"].as_u64();
     let held = run(&old, "put -k locks held bob").await["version"].as_u64();
@@ -136,7 +136,7 @@ async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
     });
     let nodes = nodes.await;
     let new = through(&nodes);
-    run(&new, &format!("backup restore --from {place} --yes")).await;
+    run(&new, &format!("backup restore --from {location} --yes")).await;
     for keyspace in ["default", "locks"] {
         assert_eq!(export(&new, keyspace).await, export(&old, keyspace).await);
     }
@@ -144,16 +144,16 @@ async fn a_later_backup_fits_another_cluster_with_clocks_that_are_behind() {
     assert!(run(&new, "get -k locks held").await["version"].as_u64() > held);
     assert!(run(&new, "put -k locks gone eve").await["version"].as_u64() > released);
     let other_kind =
-        format!("backup restore --from {place} --keyspaces default=locks --merge --yes");
+        format!("backup restore --from {location} --keyspaces default=locks --merge --yes");
     assert_eq!(fails(&new, &other_kind).await.0, 6);
     run(&new, &create).await;
-    let (code, said) = fails(&new, &format!("backup verify --from {place}")).await;
+    let (code, said) = fails(&new, &format!("backup verify --from {location}")).await;
     assert!(code == 2 && said.contains("different clusters"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_has_expired_since_stays_gone() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "keyspace create locks --kind linearizable").await;
@@ -165,10 +165,10 @@ async fn what_has_expired_since_stays_gone() {
     ] {
         run(&shell, line).await;
     }
-    run(&shell, &format!("backup create --to {place}")).await;
+    run(&shell, &format!("backup create --to {location}")).await;
     let later = single_ahead(2).await;
     let new = Dynamokv::through([later.address()]);
-    let done = run(&new, &format!("backup restore --from {place} --yes")).await;
+    let done = run(&new, &format!("backup restore --from {location} --yes")).await;
     assert_eq!(
         (&done["records"]["written"], &done["records"]["expired"]),
         (&json!(2), &json!(2))
@@ -183,7 +183,7 @@ async fn what_has_expired_since_stays_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let mut node = single().await;
     node.stop().await;
     node.config.redis_listen = Some("127.0.0.1:0".to_owned());
@@ -193,7 +193,7 @@ async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
     redis
         .check("ZADD z 1.5 a; EXPIREAT z 9000000000", ":1; :1")
         .await;
-    run(&shell, &format!("backup create --to {place}")).await;
+    run(&shell, &format!("backup create --to {location}")).await;
     let rows = export(&shell, "redis").await;
     let kept = "$3 1.5; :9000000000";
     let import = [
@@ -201,14 +201,14 @@ async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
         "-k",
         "redis",
         "--rejects",
-        &format!("{place}.jsonl"),
+        &format!("{location}.jsonl"),
     ];
     let import = async || shell.run_with_input(&import, rows.as_bytes()).await;
 
     run(&shell, "keyspace drop redis --yes").await;
     let refused = String::from_utf8(import().await.stderr).unwrap();
     assert!(refused.contains("--kind linearizable"), "{refused}");
-    run(&shell, &format!("backup restore --from {place} --yes")).await;
+    run(&shell, &format!("backup restore --from {location} --yes")).await;
     redis.check("ZSCORE z a; EXPIRETIME z", kept).await;
     redis.check("FLUSHDB", "+OK").await;
     assert!(import().await.status.success());
@@ -217,7 +217,7 @@ async fn the_keys_of_redis_clients_come_back_with_their_types_and_far_ends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_has_the_writes_that_are_only_hints() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let mut nodes = cluster(5).await;
     nodes[3].kill().await;
     nodes[4].kill().await;
@@ -225,7 +225,7 @@ async fn a_backup_has_the_writes_that_are_only_hints() {
     for number in 0..20 {
         run(&shell, &format!("put k{number} v --blind")).await;
     }
-    let made = run(&shell, &format!("backup create --to {place} --quorum 1")).await;
+    let made = run(&shell, &format!("backup create --to {location} --quorum 1")).await;
     assert_eq!(
         (&made["keys"], &made["absent"]),
         (&json!(20), &json!(["n4", "n5"]))
@@ -234,7 +234,7 @@ async fn a_backup_has_the_writes_that_are_only_hints() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backup_of_the_site_that_is_left_never_passes_for_complete() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let nodes = cluster_with(2, |number, config| {
         config.zone = format!("site-{number}");
         config.replicas = 2;
@@ -242,7 +242,7 @@ async fn the_backup_of_the_site_that_is_left_never_passes_for_complete() {
     });
     let mut nodes = nodes.await;
     let shell = through(&nodes[1..]);
-    let create = format!("backup create --to {place} --full");
+    let create = format!("backup create --to {location} --full");
     run(&shell, "keyspace create locks --kind linearizable").await;
     run(&shell, &create).await;
     let earlier = run(&shell, &create).await;
@@ -253,7 +253,7 @@ async fn the_backup_of_the_site_that_is_left_never_passes_for_complete() {
     nodes[0].kill().await;
     for line in [
         format!("{create} --quorum 1"),
-        format!("backup verify --from {place}"),
+        format!("backup verify --from {location}"),
         "export -k locks --quorum 1".to_owned(),
     ] {
         let (code, said) = fails(&shell, &line).await;
@@ -261,8 +261,8 @@ async fn the_backup_of_the_site_that_is_left_never_passes_for_complete() {
     }
 
     // It displaces none of the complete backups.
-    run(&shell, &format!("backup prune --from {place} --keep 2")).await;
-    let listed = run(&shell, &format!("backup list --from {place}")).await;
+    run(&shell, &format!("backup prune --from {location} --keep 2")).await;
+    let listed = run(&shell, &format!("backup list --from {location}")).await;
     let made = &listed["backups"][2];
     assert_eq!(earlier["complete"], true);
     assert_eq!(made["complete"], false);
@@ -271,7 +271,7 @@ async fn the_backup_of_the_site_that_is_left_never_passes_for_complete() {
 
     let new = single().await;
     let new = Dynamokv::through([new.address()]);
-    let restore = format!("backup restore --from {place} --yes --overwrite");
+    let restore = format!("backup restore --from {location} --yes --overwrite");
     let (code, said) = fails(&new, &restore).await;
     assert_eq!(code, 6, "{said}");
     assert!(said.contains(earlier["name"].as_str().unwrap()), "{said}");
@@ -284,16 +284,16 @@ async fn the_backup_of_the_site_that_is_left_never_passes_for_complete() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_commands_go_on_through_a_join() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let mut nodes = cluster(3).await;
     let shell = through(&nodes);
     fill(&shell, 2_000, 500).await;
-    let create = ["backup", "create", "--to", &place];
+    let create = ["backup", "create", "--to", &location];
     let mut slow = shell
         .command(&[&create[..], &["--rate", "0.1"]].concat())
         .spawn()
         .unwrap();
-    let directories = || fs::read_dir(&place).into_iter().flatten();
+    let directories = || fs::read_dir(&location).into_iter().flatten();
     let has_begun = async || {
         directories().any(|directory| directory.unwrap().path().join("progress-00.json").exists())
     };
@@ -310,7 +310,7 @@ async fn interrupted_commands_go_on_through_a_join() {
         "backup",
         "restore",
         "--from",
-        &place,
+        &location,
         "--keyspaces",
         "default=copy",
         "--yes",
@@ -342,25 +342,25 @@ async fn interrupted_commands_go_on_through_a_join() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_command_does_not_join_a_running_backup() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     fill(&shell, 2_000, 500).await;
-    let slow = ["backup", "create", "--to", &place, "--rate", "0.05"];
+    let slow = ["backup", "create", "--to", &location, "--rate", "0.05"];
     let mut slow = shell.command(&slow).spawn().unwrap();
-    let directories = || fs::read_dir(&place).into_iter().flatten();
+    let directories = || fs::read_dir(&location).into_iter().flatten();
     let has_begun = async || {
         directories().any(|directory| directory.unwrap().path().join("progress-00.json").exists())
     };
     eventually("a shard is complete", has_begun).await;
-    let made = run(&shell, &format!("backup create --to {place}")).await;
+    let made = run(&shell, &format!("backup create --to {location}")).await;
     slow.kill().await.unwrap();
     assert_eq!((&made["keys"], directories().count()), (&json!(2_000), 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
-    let (directory, place) = place();
+    let (directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     shell.create(&["carts"]).await;
@@ -374,11 +374,11 @@ async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
     ] {
         assert_eq!(fails(&shell, line).await.0, 2, "{line}");
     }
-    let whole = run(&shell, &format!("backup create --to {place}")).await;
-    let typo = format!("backup create --to {place} --keyspaces cartz");
+    let whole = run(&shell, &format!("backup create --to {location}")).await;
+    let typo = format!("backup create --to {location} --keyspaces cartz");
     assert_eq!(fails(&shell, &typo).await.0, 3);
     for choice in ["", " --keyspaces carts"] {
-        let restore = format!("backup restore --from {place} --merge --dry-run{choice}");
+        let restore = format!("backup restore --from {location} --merge --dry-run{choice}");
         assert_eq!(run(&shell, &restore).await["backup"], whole);
     }
 
@@ -391,7 +391,7 @@ async fn mistyped_places_and_keyspaces_fail_and_hide_no_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_keyspace_is_restored_with_its_settings_from_a_whole_or_a_partial_backup() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "keyspace create carts").await;
@@ -400,10 +400,10 @@ async fn a_keyspace_is_restored_with_its_settings_from_a_whole_or_a_partial_back
     for (name, choice) in [("whole", ""), ("partial", " --keyspaces carts")] {
         run(
             &shell,
-            &format!("backup create --to {place}/{name}{choice}"),
+            &format!("backup create --to {location}/{name}{choice}"),
         )
         .await;
-        let restore = format!("backup restore --from {place}/{name} --keyspaces carts={name}");
+        let restore = format!("backup restore --from {location}/{name} --keyspaces carts={name}");
         run(&shell, &format!("{restore} --yes")).await;
 
         let restored = run(&shell, &format!("keyspace show {name}")).await;
@@ -413,28 +413,28 @@ async fn a_keyspace_is_restored_with_its_settings_from_a_whole_or_a_partial_back
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_backup_writes_nothing_and_replaces_no_other() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "keyspace create default --strict").await;
     fill(&shell, 100, 1).await;
-    let create = format!("backup create --to {place}");
-    let list = format!("backup list --from {place}");
+    let create = format!("backup create --to {location}");
+    let list = format!("backup list --from {location}");
     run(&shell, &create).await;
     let made = run(&shell, &format!("{create} --full")).await;
-    let files = fs::read_dir(Path::new(&place).join(made["name"].as_str().unwrap())).unwrap();
+    let files = fs::read_dir(Path::new(&location).join(made["name"].as_str().unwrap())).unwrap();
     let files = files.map(|file| file.unwrap().path().to_str().unwrap().to_owned());
     let last = files
         .filter(|path| path.ends_with("data.zst"))
         .max()
         .unwrap();
     fs::write(&last, "").unwrap();
-    let restore = format!("backup restore --from {place} --keyspaces default=copy --yes");
+    let restore = format!("backup restore --from {location} --keyspaces default=copy --yes");
     let (code, said) = fails(&shell, &restore).await;
     assert!(code == 1 && said.contains(&last), "{said}");
     assert_eq!(fails(&shell, "keyspace show copy").await.0, 3);
 
-    let prune = format!("backup prune --from {place} --keep 1");
+    let prune = format!("backup prune --from {location} --keep 1");
     assert_eq!(fails(&shell, &prune).await.0, 1);
     let listed = &run(&shell, &list).await["backups"];
     assert!(listed[0]["problem"].is_null() && listed[1]["problem"].is_string());
@@ -444,7 +444,7 @@ async fn a_damaged_backup_writes_nothing_and_replaces_no_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
-    let (directory, place) = place();
+    let (directory, location) = location();
     let certs = directory.path().join("certs");
     let anywhere = Dynamokv::through(["127.0.0.1:1"]);
     let dir = certs.display();
@@ -473,7 +473,7 @@ async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
     let shop = token("shop --role write --keyspace shop").await;
     run(&old, &format!("put -k shop cart tea {shop}")).await;
 
-    let create = format!("backup create --to {place}");
+    let create = format!("backup create --to {location}");
     for line in [
         format!("{create} {shop}"),
         format!("{create} --tokens {reader}"),
@@ -481,7 +481,7 @@ async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
     ] {
         assert_eq!(fails(&old, &line).await.0, 6, "{line}");
     }
-    assert!(!Path::new(&place).exists());
+    assert!(!Path::new(&location).exists());
     assert_eq!(
         run(&old, &format!("{create}-shop --keyspaces shop {shop}")).await["keys"],
         1
@@ -493,7 +493,7 @@ async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
     let first = run(&old, &format!("{create} --tokens {admin}")).await;
     run(&old, &format!("token revoke reader {admin}")).await;
     let restore = format!(
-        "backup restore --from {place} --backup {} --yes",
+        "backup restore --from {location} --backup {} --yes",
         first["name"].as_str().unwrap()
     );
     assert_eq!(
@@ -507,7 +507,7 @@ async fn roles_limit_a_backup_and_revoked_tokens_stay_revoked() {
     assert_eq!(daily["tokens_left_out"], 1);
     let (_, said) = fails(
         &new,
-        &format!("backup restore --from {place}-shop --dry-run {admin}"),
+        &format!("backup restore --from {location}-shop --dry-run {admin}"),
     )
     .await;
     assert!(said.contains("need new access tokens"), "{said}");
@@ -551,17 +551,17 @@ async fn a_snapshot_is_taken_on_each_node_that_is_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_say_who_has_restored_which_keyspace() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     shell.create(&["carts"]).await;
 
     run(&shell, "put cart tea -k carts").await;
-    run(&shell, &format!("backup create --to {place}")).await;
+    run(&shell, &format!("backup create --to {location}")).await;
     for consent in ["--dry-run", "--yes"] {
         run(
             &shell,
-            &format!("backup restore --from {place} --overwrite {consent}"),
+            &format!("backup restore --from {location} --overwrite {consent}"),
         )
         .await;
     }
@@ -585,7 +585,7 @@ async fn events_say_who_has_restored_which_keyspace() {
 async fn a_new_export_is_private_and_a_replaced_one_keeps_its_mode() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-    let (_directory, file) = place();
+    let (_directory, file) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     run(&shell, "put cart tea").await;

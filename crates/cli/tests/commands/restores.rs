@@ -6,7 +6,7 @@ use std::path::Path;
 use dynamokv_testkit::from_earlier_release;
 use serde_json::json;
 
-use crate::backups::{export, fails, fill, place, run, through};
+use crate::backups::{export, fails, fill, location, run, through};
 use crate::program::{Dynamokv, single};
 use crate::support::{cluster, eventually};
 
@@ -23,7 +23,7 @@ async fn is_restoring(shell: &Dynamokv) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_deletes_and_lowered_limits_meet_a_restore() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let nodes = cluster(3).await;
     let shell = through(&nodes);
     run_all(
@@ -34,7 +34,7 @@ async fn locks_deletes_and_lowered_limits_meet_a_restore() {
             "put -k app lock ada --ttl 1h",
             "put cart tea",
             "put name ada",
-            &format!("backup create --to {place} --verify"),
+            &format!("backup create --to {location} --verify"),
             "put -k app lock bob --ttl 9h",
             "delete -k app balance",
             "delete cart",
@@ -42,7 +42,7 @@ async fn locks_deletes_and_lowered_limits_meet_a_restore() {
         ],
     )
     .await;
-    let restore = format!("backup restore --from {place} --yes");
+    let restore = format!("backup restore --from {location} --yes");
     let held = export(&shell, "app").await;
     let lock = async || {
         shell
@@ -76,11 +76,15 @@ async fn locks_deletes_and_lowered_limits_meet_a_restore() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_beyond_the_grace_time_is_merged_only_into_what_was_emptied() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let mut nodes = [single().await];
     let shell = through(&nodes);
-    run_all(&shell, &["put k v", &format!("backup create --to {place}")]).await;
-    let merge = format!("backup restore --from {place} --yes --merge");
+    run_all(
+        &shell,
+        &["put k v", &format!("backup create --to {location}")],
+    )
+    .await;
+    let merge = format!("backup restore --from {location} --yes --merge");
     run(&shell, &merge).await;
 
     nodes[0].stop().await;
@@ -94,14 +98,14 @@ async fn a_backup_beyond_the_grace_time_is_merged_only_into_what_was_emptied() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_of_one_keyspace_keeps_denials_and_names_the_old_cluster() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let clusters = [[single().await], [single().await]];
     let [old, new] = [0, 1].map(|at| through(&clusters[at]));
-    let backup = format!("backup create --to {place}");
+    let backup = format!("backup create --to {location}");
     run_all(&old, &["put k v", "certs deny 1a2b", &backup]).await;
     let old_id = clusters[0][0].client().status().await.cluster_id;
 
-    let restore = format!("backup restore --from {place} --yes --keyspaces default");
+    let restore = format!("backup restore --from {location} --yes --keyspaces default");
     run(&new, &format!("{restore}=copy")).await;
     let settings = new.text(&["settings"]).await;
     assert!(settings.contains("certificate/1a2b") && !settings.contains(&old_id));
@@ -112,11 +116,11 @@ async fn a_restore_of_one_keyspace_keeps_denials_and_names_the_old_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_that_keeps_an_outdated_session_is_incomplete() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let clusters = [cluster(3).await, cluster(3).await];
     let [old, new] = [0, 1].map(|at| through(&clusters[at]));
-    let backup = format!("backup create --to {place}");
-    let restore = format!("backup restore --from {place} --yes");
+    let backup = format!("backup create --to {location}");
+    let restore = format!("backup restore --from {location} --yes");
 
     let create = "keyspace create app --kind linearizable";
     run_all(&old, &[create, "put -k app ada 1 --ttl 1h", &backup]).await;
@@ -137,7 +141,7 @@ async fn a_merge_that_keeps_an_outdated_session_is_incomplete() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node_is_down() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let mut nodes = cluster(3).await;
     // Only there clients can write to a dropped name.
     from_earlier_release(&mut nodes).await;
@@ -151,14 +155,14 @@ async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node
         run(&shell, &format!("keyspace create {name} {settings}")).await;
         run(&shell, &format!("put -k {name} key before")).await;
     }
-    run(&shell, &format!("backup create --to {place}")).await;
+    run(&shell, &format!("backup create --to {location}")).await;
 
     nodes[2].kill().await;
     for (name, _) in kinds {
         run(&shell, &format!("keyspace drop {name} --yes")).await;
         run(&shell, &format!("put -k {name} key since")).await;
     }
-    let (code, warnings) = fails(&shell, &format!("backup restore --from {place} --yes")).await;
+    let (code, warnings) = fails(&shell, &format!("backup restore --from {location} --yes")).await;
     assert_eq!(code, 0, "{warnings}");
     assert!(warnings.contains("as by --merge"), "{warnings}");
     assert!(warnings.contains("as siblings"), "{warnings}");
@@ -182,11 +186,11 @@ async fn dropped_keyspaces_come_back_although_clients_have_written_on_and_a_node
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unfinished_restore_is_shown_and_goes_on_with_its_own_backup() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
-    let create = format!("backup create --to {place}");
-    let restore = format!("backup restore --from {place} --overwrite --yes");
+    let create = format!("backup create --to {location}");
+    let restore = format!("backup restore --from {location} --overwrite --yes");
     let interrupt = async |line: &str| {
         let words: Vec<&str> = line.split(' ').chain(["--rate", "0.001"]).collect();
         let mut slow = shell.command(&words).spawn().unwrap();
@@ -221,10 +225,10 @@ async fn an_unfinished_restore_is_shown_and_goes_on_with_its_own_backup() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_from_after_a_loss_names_the_earlier_one() {
     for (loss, choice) in [("clear", ""), ("drop", " --keyspaces carts")] {
-        let (_directory, place) = place();
+        let (_directory, location) = location();
         let node = single().await;
         let shell = Dynamokv::through([node.address()]);
-        let create = format!("backup create --to {place}");
+        let create = format!("backup create --to {location}");
 
         run_all(&shell, &["keyspace create carts", "put -k carts cart tea"]).await;
         let good = run(&shell, &create).await;
@@ -232,7 +236,7 @@ async fn a_backup_from_after_a_loss_names_the_earlier_one() {
 
         let (code, said) = fails(
             &shell,
-            &format!("backup restore --from {place} --yes{choice}"),
+            &format!("backup restore --from {location} --yes{choice}"),
         )
         .await;
         assert!(
@@ -244,13 +248,13 @@ async fn a_backup_from_after_a_loss_names_the_earlier_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_salvage_restores_or_names_each_key() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
     fill(&shell, 200, 1).await;
 
-    let made = run(&shell, &format!("backup create --to {place}")).await;
-    for file in fs::read_dir(Path::new(&place).join(made["name"].as_str().unwrap())).unwrap() {
+    let made = run(&shell, &format!("backup create --to {location}")).await;
+    for file in fs::read_dir(Path::new(&location).join(made["name"].as_str().unwrap())).unwrap() {
         let file = file.unwrap();
         let name = file.file_name().into_string().unwrap();
         if name == "manifest.json" || name.starts_with("07-") && name.contains("data") {
@@ -258,7 +262,8 @@ async fn a_salvage_restores_or_names_each_key() {
         }
     }
 
-    let salvage = format!("backup restore --from {place} --keyspaces default=copy --salvage --yes");
+    let salvage =
+        format!("backup restore --from {location} --keyspaces default=copy --salvage --yes");
     let (code, said) = fails(&shell, &salvage).await;
     let restored = export(&shell, "copy").await;
     assert!(code == 1 && restored.lines().count() > 150, "{said}");
@@ -270,11 +275,11 @@ async fn a_salvage_restores_or_names_each_key() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "not checked: too slow for CI; `make verify-all` runs it"]
 async fn a_restore_writes_no_more_after_a_clear_or_a_takeover() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
-    let create = format!("backup create --to {place}");
-    let restore = format!("backup restore --from {place} --overwrite --anew --yes");
+    let create = format!("backup create --to {location}");
+    let restore = format!("backup restore --from {location} --overwrite --anew --yes");
 
     fill(&shell, 40, 1_500).await;
     let wrong = run(&shell, &create).await;
@@ -303,12 +308,12 @@ async fn a_restore_writes_no_more_after_a_clear_or_a_takeover() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_merge_replaces_what_only_a_restore_has_written() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let nodes = [single().await, single().await];
     let old = through(&nodes[..1]);
     let new = through(&nodes[1..]);
-    let create = format!("backup create --to {place}");
-    let restore = format!("backup restore --from {place} --yes");
+    let create = format!("backup create --to {location}");
+    let restore = format!("backup restore --from {location} --yes");
 
     run_all(
         &old,
@@ -347,10 +352,10 @@ async fn a_second_merge_replaces_what_only_a_restore_has_written() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_fill_keeps_the_deletes_of_linearizable_keys() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let node = single().await;
     let shell = Dynamokv::through([node.address()]);
-    let restore = format!("backup restore --from {place} --keyspaces jobs=copy --yes");
+    let restore = format!("backup restore --from {location} --keyspaces jobs=copy --yes");
     run_all(
         &shell,
         &[
@@ -359,7 +364,7 @@ async fn a_resumed_fill_keeps_the_deletes_of_linearizable_keys() {
             "put -k jobs done 1 --ttl 30m",
             "put -k jobs open 1 --ttl 30m",
             "put -k jobs lasting 1",
-            &format!("backup create --to {place}"),
+            &format!("backup create --to {location}"),
         ],
     )
     .await;

@@ -159,10 +159,10 @@ fn tell_of_later(
     is_continued: bool,
 ) -> Result<()> {
     if is_continued && !repository.found.contains_key(name) {
-        let place = &repository.place;
+        let location = &repository.location;
         return Err(Error::Lacking {
             reason: format!(
-                "the unfinished restore is of backup {name}, which {place} does not have"
+                "the unfinished restore is of backup {name}, which {location} does not have"
             ),
             advice: "name the location that has it, or begin another restore with --anew"
                 .to_owned(),
@@ -186,7 +186,7 @@ fn open(repository: &Repository, name: &str, salvages: bool) -> Result<Chosen> {
         (Err(error), Some(Found::Complete(manifest))) if salvages => {
             gaps.push(error.to_string());
             Backup {
-                place: repository.place.child(name),
+                location: repository.location.child(name),
                 manifest: Arc::clone(manifest),
                 base: None,
             }

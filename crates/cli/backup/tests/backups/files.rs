@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use dynamokv_backup::pb::{ReadRecordsResponse, Record, RecordValue};
-use dynamokv_backup::{Draft, Error, Found, Manifest, Place, Repository, SHARDS, Shard};
+use dynamokv_backup::{Draft, Error, Found, Location, Manifest, Repository, SHARDS, Shard};
 use dynamokv_storage::{ObjectKey, State, Value, encode_state};
 use dynamokv_vclock::{ActorId, CausalContext, Dot, Epoch, HybridTime};
 use fastrand::Rng;
@@ -54,8 +54,8 @@ pub(crate) fn new_directory() -> TempDir {
 }
 
 pub(crate) async fn open(directory: &Path) -> Repository {
-    let place = Place::open(directory.to_str().unwrap()).unwrap();
-    Repository::open(place).await.unwrap().0
+    let location = Location::open(directory.to_str().unwrap()).unwrap();
+    Repository::open(location).await.unwrap().0
 }
 
 /// Begins a backup at this second, with the base of that name.

@@ -9,10 +9,10 @@ use std::hash::{BuildHasher, RandomState};
 
 use dynamokv::storage::DirectoryKind;
 use dynamokv_api::command;
-use dynamokv_backup::{ACTIVE_FOR, Found, Place, Repository};
+use dynamokv_backup::{ACTIVE_FOR, Found, Location, Repository};
 
 use super::{now_ms, printed};
-use crate::args::{BackupCommand, BackupPlace, ChosenBackup, PruneArgs};
+use crate::args::{BackupCommand, BackupLocation, ChosenBackup, PruneArgs};
 use crate::bulk::Progress;
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
@@ -26,14 +26,14 @@ pub(super) async fn backup(command: &BackupCommand, screen: &Screen) -> Result<(
     match command {
         BackupCommand::Create(args) => create::create(args, screen).await,
         BackupCommand::Restore(args) => restore::restore(args, screen).await,
-        BackupCommand::List(place) => list(place, screen).await,
+        BackupCommand::List(location) => list(location, screen).await,
         BackupCommand::Verify(chosen) => verify(chosen, screen).await,
         BackupCommand::Prune(args) => prune(args, screen).await,
     }
 }
 
-async fn list(place: &BackupPlace, screen: &Screen) -> Result<()> {
-    let repository = open(place).await?;
+async fn list(location: &BackupLocation, screen: &Screen) -> Result<()> {
+    let repository = open(location).await?;
     let mut problems = BTreeMap::new();
     for (name, _) in repository.all() {
         let checked = async { repository.choose(Some(name))?.check_files().await };
@@ -43,7 +43,7 @@ async fn list(place: &BackupPlace, screen: &Screen) -> Result<()> {
 }
 
 async fn prune(args: &PruneArgs, screen: &Screen) -> Result<()> {
-    let repository = open(&args.place).await?;
+    let repository = open(&args.location).await?;
     let deleted = repository.obsolete(args.keep, active_since_ms()?)?;
     if !args.dry_run {
         let pruned = repository.prune(&deleted).await;
@@ -63,7 +63,7 @@ async fn prune(args: &PruneArgs, screen: &Screen) -> Result<()> {
 }
 
 /// Opens a place that has backups, and is not one itself.
-async fn open(BackupPlace { from }: &BackupPlace) -> Result<Repository> {
+async fn open(BackupLocation { from }: &BackupLocation) -> Result<Repository> {
     let repository = open_above(from).await?;
     if repository.all().is_empty() {
         return Err(no_backup(from));
@@ -71,30 +71,30 @@ async fn open(BackupPlace { from }: &BackupPlace) -> Result<Repository> {
     Ok(repository)
 }
 
-fn no_backup(place: &str) -> Error {
-    if DirectoryKind::of(place).is_none() {
-        return dynamokv_backup::Error::NotFound(format!("{place} has no backup")).into();
+fn no_backup(location: &str) -> Error {
+    if DirectoryKind::of(location).is_none() {
+        return dynamokv_backup::Error::NotFound(format!("{location} has no backup")).into();
     }
 
     Error::NotFound(format!(
-        "{place} has no backup: it is a snapshot or a data directory"
+        "{location} has no backup: it is a snapshot or a data directory"
     ))
     .with_hint(format!(
         "use `{}`, or `{}`",
-        command!("dynamokv verify {}", place),
-        command!("dynamokv restore --from {} --to DIRECTORY", place)
+        command!("dynamokv verify {}", location),
+        command!("dynamokv restore --from {} --to DIRECTORY", location)
     ))
 }
 
-fn open_place(text: &str) -> Result<Place> {
-    Ok(Place::open(text)?.on_wait(|wait| note(&format!("warning: {wait}"))))
+fn open_location(text: &str) -> Result<Location> {
+    Ok(Location::open(text)?.on_wait(|wait| note(&format!("warning: {wait}"))))
 }
 
-async fn open_above(place: &str) -> Result<Repository> {
-    match Repository::open(open_place(place)?).await? {
+async fn open_above(location: &str) -> Result<Repository> {
+    match Repository::open(open_location(location)?).await? {
         (repository, None) => Ok(repository),
         (_, Some(_)) => Err(
-            Error::Usage(format!("{place} is the directory of one backup"))
+            Error::Usage(format!("{location} is the directory of one backup"))
                 .with_hint("use its parent directory"),
         ),
     }
@@ -102,8 +102,8 @@ async fn open_above(place: &str) -> Result<Repository> {
 
 /// Opens a place. Also returns the backup that the option or the path names.
 async fn open_chosen(chosen: &ChosenBackup) -> Result<(Repository, Option<String>)> {
-    let from = &chosen.place.from;
-    let (repository, directory) = Repository::open(open_place(from)?).await?;
+    let from = &chosen.location.from;
+    let (repository, directory) = Repository::open(open_location(from)?).await?;
     if repository.all().is_empty() && DirectoryKind::of(from).is_some() {
         return Err(no_backup(from));
     }
@@ -162,7 +162,7 @@ impl From<dynamokv_backup::Error> for Error {
         use dynamokv_backup::Error as Cause;
         let message = error.to_string();
         match error {
-            Cause::Place { .. } | Cause::Options(_) => Self::Usage(message),
+            Cause::Location { .. } | Cause::Options(_) => Self::Usage(message),
             Cause::Lacking { advice, .. } => Self::NotFound(message).with_hint(advice),
             Cause::Refused { advice, .. } => Self::Refused(message).with_hint(advice),
             Cause::Disturbed(_) => Self::NotDone(message).with_hint(DISTURBED),

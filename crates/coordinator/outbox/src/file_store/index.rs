@@ -7,14 +7,14 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::record::{APPENDED, Entry, REMOVED, take_number};
 
 /// The bytes of one entry.
-pub(super) struct Place {
+pub(super) struct Extent {
     pub(super) offset: u64,
     pub(super) length: usize,
     /// Lets a read check one entry without the rest of its record.
     checksum: u64,
 }
 
-impl Place {
+impl Extent {
     pub(super) fn holds(&self, entry: &[u8]) -> bool {
         xxh3_64(entry) == self.checksum
     }
@@ -23,7 +23,7 @@ impl Place {
 /// The state that the records of a log add up to.
 #[derive(Default)]
 pub(super) struct Index {
-    pub(super) places: BTreeMap<u64, Place>,
+    pub(super) extents: BTreeMap<u64, Extent>,
     /// Sum of the lengths of the places.
     pub(super) bytes: u64,
     pub(super) last_id: u64,
@@ -45,8 +45,8 @@ impl Index {
                     );
                 }
                 REMOVED => {
-                    let place = self.places.remove(&take_number(&mut rest)?);
-                    self.bytes -= place.map_or(0, |place| place.length as u64);
+                    let extent = self.extents.remove(&take_number(&mut rest)?);
+                    self.bytes -= extent.map_or(0, |extent| extent.length as u64);
                 }
                 _ => return None,
             }
@@ -57,9 +57,9 @@ impl Index {
     fn insert(&mut self, id: u64, offset: u64, entry: &[u8]) {
         let length = entry.len();
         let checksum = xxh3_64(entry);
-        self.places.insert(
+        self.extents.insert(
             id,
-            Place {
+            Extent {
                 offset,
                 length,
                 checksum,

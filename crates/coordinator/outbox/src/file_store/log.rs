@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::disk::{self, failed_at};
 use super::frame::{FORMAT, FRAME_BYTES, Frame, HEADER_BYTES, Header};
-use super::index::{Index, Place};
+use super::index::{Extent, Index};
 use super::record::APPENDED;
 use crate::Error;
 
@@ -109,26 +109,26 @@ impl Log {
     }
 
     /// Returns the bytes of an entry.
-    pub(super) fn read(&self, place: &Place) -> Result<Vec<u8>, Error> {
+    pub(super) fn read(&self, extent: &Extent) -> Result<Vec<u8>, Error> {
         let mut file = &self.file;
-        let mut entry = vec![0; place.length];
-        file.seek(SeekFrom::Start(place.offset))
+        let mut entry = vec![0; extent.length];
+        file.seek(SeekFrom::Start(extent.offset))
             .and_then(|_| file.read_exact(&mut entry))
             .map_err(failed_at(&self.path))?;
-        place
+        extent
             .holds(&entry)
             .then_some(entry)
-            .ok_or_else(|| self.damaged(place.offset))
+            .ok_or_else(|| self.damaged(extent.offset))
     }
 
     /// Writes the stored messages to `draft`, and continues with that file under this log's name.
     pub(super) fn compact(&mut self, draft: &Path) -> Result<(), Error> {
         let mut compacted = Self::draft(draft, self.index.last_id)?;
-        let mut places = self.index.places.values().peekable();
-        while places.peek().is_some() {
+        let mut extents = self.index.extents.values().peekable();
+        while extents.peek().is_some() {
             let mut record = vec![APPENDED];
-            while let Some(place) = places.next_if(|_| record.len() < COMPACTED_RECORD_BYTES) {
-                record.extend(self.read(place)?);
+            while let Some(extent) = extents.next_if(|_| record.len() < COMPACTED_RECORD_BYTES) {
+                record.extend(self.read(extent)?);
             }
             compacted.write(&record)?;
             compacted.advance(&record)?;

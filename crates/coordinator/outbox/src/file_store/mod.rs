@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::disk::failed_at;
-use self::index::Place;
+use self::index::Extent;
 use self::log::Log;
 use self::record::{APPENDED, Entry, REMOVED};
 use crate::{Error, Message, Store, encoding};
@@ -79,26 +79,26 @@ impl FileStore {
         })
     }
 
-    /// Reads the entry at `place`, and returns what `read` makes of it.
+    /// Reads the entry at `extent`, and returns what `read` makes of it.
     fn with_entry<T>(
         &self,
-        place: &Place,
+        extent: &Extent,
         read: impl FnOnce(Entry) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let bytes = self.log.read(place)?;
-        read(Entry::take(&mut &bytes[..]).ok_or_else(|| self.log.damaged(place.offset))?)
+        let bytes = self.log.read(extent)?;
+        read(Entry::take(&mut &bytes[..]).ok_or_else(|| self.log.damaged(extent.offset))?)
     }
 
     /// Returns a message and its size in bytes.
     fn message<M: DeserializeOwned>(&self, id: u64) -> Result<(Message<M>, usize), Error> {
-        let place = self
+        let extent = self
             .log
             .index
-            .places
+            .extents
             .get(&id)
             .ok_or_else(|| Error::missing(id))?;
-        self.with_entry(place, |entry| match encoding::decode(entry.body) {
-            Ok(body) => Ok((Message::new(id, body), place.length)),
+        self.with_entry(extent, |entry| match encoding::decode(entry.body) {
+            Ok(body) => Ok((Message::new(id, body), extent.length)),
             Err(cause) => Err(Error::undecodable(entry.receiver, id, cause)),
         })
     }
@@ -123,8 +123,8 @@ impl FileStore {
 
 impl<M: Serialize + DeserializeOwned> Store<M> for FileStore {
     fn load(&mut self, visit: &mut dyn FnMut(&str, u64)) -> Result<u64, Error> {
-        for place in self.log.index.places.values() {
-            self.with_entry(place, |entry| {
+        for extent in self.log.index.extents.values() {
+            self.with_entry(extent, |entry| {
                 visit(entry.receiver, entry.id);
                 Ok(())
             })?;

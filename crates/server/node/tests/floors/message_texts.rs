@@ -19,7 +19,7 @@ const EXCUSED: &[(&str, &str)] = &[
         "note_refusal",
     ),
     // Lua, `object_store` and PEM files offer nothing else.
-    ("cli/backup/src/place/s3/failure.rs", "from"),
+    ("cli/backup/src/location/s3/failure.rs", "from"),
     ("server/redis-core/src/script/lua/args.rs", "lacks_position"),
     ("server/redis-core/src/script/lua/errors.rs", "caught"),
     (

@@ -145,13 +145,13 @@ impl Core {
             let family = entry.family.as_str();
             let key = entry.key.as_ref();
             let value = match value {
-                _ if !index.usage.is_alive(entry.place) => return None,
+                _ if !index.usage.is_alive(entry.extent) => return None,
                 Ok(value) => Content::Bytes(value),
                 Err(Fault::Unreadable(_)) => return None,
                 Err(_) if planted::is("log-loss-forgotten") => {
                     return Some(Step::Delete { family, key });
                 }
-                Err(_) => Content::LostIn(entry.place.lost_in().unwrap_or(walk.segment)),
+                Err(_) => Content::LostIn(entry.extent.lost_in().unwrap_or(walk.segment)),
             };
             Some(Step::Put { family, key, value })
         });

@@ -1,6 +1,6 @@
 use std::io;
 
-use super::step::Place;
+use super::step::Extent;
 
 /// Why a value cannot be read.
 pub(super) enum Fault {
@@ -14,7 +14,7 @@ pub(super) enum Fault {
 
 impl Fault {
     /// Describes what is wrong with the file of the value.
-    pub(super) fn reason(&self, value: Place) -> String {
+    pub(super) fn reason(&self, value: Extent) -> String {
         let at = value.at.offset;
         match self {
             Self::Lost => "has lost a value".to_owned(),

@@ -8,7 +8,7 @@ use super::position::Position;
 use super::record;
 use super::recover::Found;
 use super::segment::Segment;
-use super::step::{Encoding, NewStep, Place, Step, Steps};
+use super::step::{Encoding, Extent, NewStep, Step, Steps};
 
 pub(super) struct Head {
     pub(super) segment: Arc<Segment>,
@@ -241,7 +241,7 @@ impl Head {
     }
 
     /// Returns a value that is not in the file yet.
-    pub(super) fn find(&self, value: Place) -> Option<Bytes> {
+    pub(super) fn find(&self, value: Extent) -> Option<Bytes> {
         let within = |segment: &Segment, from: u32, records: &[u8]| {
             let start = value.at.offset.checked_sub(from)? as usize;
             let found = records.get(start..start + value.length as usize)?;

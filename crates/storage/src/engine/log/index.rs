@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::fault::Fault;
 use super::segment::{self, Segment};
-use super::step::{Place, Step, Steps};
+use super::step::{Extent, Step, Steps};
 use super::usage::Usage;
 use crate::engine::tables::Tables;
 use crate::engine::{Family, Loss};
@@ -23,7 +23,7 @@ pub(super) struct Index {
 /// What readers need. A clone is a snapshot, which keeps the files that it refers to.
 #[derive(Clone)]
 pub(super) struct View {
-    pub(super) tables: Tables<Place>,
+    pub(super) tables: Tables<Extent>,
     pub(super) segments: Arc<BTreeMap<u32, Arc<Segment>>>,
 }
 
@@ -56,7 +56,7 @@ impl Index {
     }
 
     /// Returns the value that a put has replaced.
-    pub(super) fn apply_step(&mut self, step: Step<'_>) -> Option<Place> {
+    pub(super) fn apply_step(&mut self, step: Step<'_>) -> Option<Extent> {
         let tables = &mut self.view.tables;
         match step {
             Step::Put { family, key, value } => return self.put(family, key, value),
@@ -74,7 +74,7 @@ impl Index {
         None
     }
 
-    fn put(&mut self, family: &str, key: &[u8], value: Place) -> Option<Place> {
+    fn put(&mut self, family: &str, key: &[u8], value: Extent) -> Option<Extent> {
         let Some(table) = self.view.tables.table_mut(family) else {
             self.skip(key, value);
             return None;
@@ -88,12 +88,12 @@ impl Index {
     }
 
     /// Counts a put that is known to be dead.
-    pub(super) fn skip(&mut self, key: &[u8], value: Place) {
+    pub(super) fn skip(&mut self, key: &[u8], value: Extent) {
         self.usage.add(key, value);
         self.usage.take_off(key, value);
     }
 
-    fn take_off(&mut self, key: &[u8], value: Place) {
+    fn take_off(&mut self, key: &[u8], value: Extent) {
         self.usage.take_off(key, value);
         self.clear_damage(value);
     }
@@ -103,7 +103,7 @@ impl Index {
         &mut self,
         family: &str,
         key: &[u8],
-        value: Place,
+        value: Extent,
         fault: &Fault,
     ) -> Option<Loss> {
         let (family, _) = self.view.tables.find(family)?;
@@ -121,7 +121,7 @@ impl Index {
         known.is_none().then_some(loss)
     }
 
-    pub(super) fn clear_damage(&mut self, value: Place) {
+    pub(super) fn clear_damage(&mut self, value: Extent) {
         self.damaged.remove(&(value.at.segment, value.nth));
     }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::fault::Fault;
 use super::index::View;
 use super::segment::{self, Segment};
-use super::step::Place;
+use super::step::Extent;
 use super::{Core, NAME, descriptors, files};
 use crate::engine::{Entries, Family, KeyRange, Snapshot};
 use crate::{Error, Result};
@@ -18,7 +18,7 @@ const QUICK_BYTES_MAX: u32 = 256 << 10;
 
 /// Where a value is stored.
 struct Located {
-    value: Place,
+    value: Extent,
     segment: Option<Arc<Segment>>,
 }
 
@@ -67,14 +67,14 @@ impl Core {
         family: &Family,
         key: &[u8],
         segment: Option<&Arc<Segment>>,
-        value: Place,
+        value: Extent,
     ) -> Result<Bytes> {
         let read = segment.map_or(Err(Fault::Missing), |segment| self.fetch(segment, value));
         read.map_err(|fault| self.damaged(family, key, value, &fault))
     }
 
     /// Reads a value from its file, or from the records that are not in a file yet.
-    pub(super) fn fetch(&self, segment: &Arc<Segment>, value: Place) -> Result<Bytes, Fault> {
+    pub(super) fn fetch(&self, segment: &Arc<Segment>, value: Extent) -> Result<Bytes, Fault> {
         if value.length == 0 {
             return value
                 .lost_in()
@@ -100,7 +100,7 @@ impl Core {
     }
 
     /// Notes why a value cannot be read, and returns the error for its reader.
-    pub(super) fn damaged(&self, family: &Family, key: &[u8], value: Place, why: &Fault) -> Error {
+    pub(super) fn damaged(&self, family: &Family, key: &[u8], value: Extent, why: &Fault) -> Error {
         if let Fault::Unreadable(error) = why
             && descriptors::is_exhausted(error)
         {
@@ -135,7 +135,7 @@ impl<'a> LogSnapshot<'a> {
         Self { core, view }
     }
 
-    pub(super) fn read(&self, family: &Family, key: &[u8], value: Place) -> Result<Bytes> {
+    pub(super) fn read(&self, family: &Family, key: &[u8], value: Extent) -> Result<Bytes> {
         let segment = self.view.segments.get(&value.at.segment);
         self.core.read(family, key, segment, value)
     }
@@ -143,10 +143,10 @@ impl<'a> LogSnapshot<'a> {
     fn entries<'s>(
         &'s self,
         family: &Family,
-        places: impl Iterator<Item = (Bytes, &'s Place)> + 's,
+        extents: impl Iterator<Item = (Bytes, &'s Extent)> + 's,
     ) -> Entries<'s> {
         let family = family.clone();
-        Box::new(places.map(move |(key, value)| {
+        Box::new(extents.map(move |(key, value)| {
             let value = self.read(&family, &key, *value)?;
             Ok((key, value))
         }))
@@ -165,7 +165,7 @@ impl Snapshot for LogSnapshot<'_> {
     }
 
     fn range_reversed(&self, family: &Family, range: KeyRange<'_>) -> Result<Entries<'_>> {
-        let places = self.view.tables.table(family)?.range(range);
-        Ok(self.entries(family, places.rev()))
+        let extents = self.view.tables.table(family)?.range(range);
+        Ok(self.entries(family, extents.rev()))
     }
 }

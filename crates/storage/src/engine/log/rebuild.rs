@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::read::LogSnapshot;
-use super::step::{Content, Place, Step};
+use super::step::{Content, Extent, Step};
 use super::{Core, Files, LogEngine, LogOptions, Upkeep};
 use crate::engine::{EVERYTHING, Engine, Family, Loss};
 use crate::{Error, Result};
@@ -20,7 +20,7 @@ impl Core {
     /// value, which counts as a loss of unknown keys.
     pub(super) fn record_losses(
         &mut self,
-        values: &BTreeMap<(Family, Bytes), (Place, Option<Place>)>,
+        values: &BTreeMap<(Family, Bytes), (Extent, Option<Extent>)>,
         mut has_holes: bool,
     ) -> Result<()> {
         self.has_lost = true;
@@ -36,12 +36,12 @@ impl Core {
 
         // Make a step for each lost value. A lost meta entry also counts as a hole.
         let mut steps = Vec::new();
-        for (((family, key), (place, _)), older) in values.iter().zip(&older) {
+        for (((family, key), (extent, _)), older) in values.iter().zip(&older) {
             let is_meta = *family == Family::META;
-            let segment = place.at.segment;
+            let segment = extent.at.segment;
             let family = family.as_str();
             if is_meta
-                && let Some(damaged) = self.index.get_mut().damaged.get(&(segment, place.nth))
+                && let Some(damaged) = self.index.get_mut().damaged.get(&(segment, extent.nth))
             {
                 let Loss { file, reason, .. } = &damaged.loss;
                 self.holes.push(Loss::new(file, reason, None));

@@ -10,7 +10,7 @@ use super::files::{self, Files};
 use super::index::Index;
 use super::scan::Scan;
 use super::segment;
-use super::step::{Place, Step, Steps};
+use super::step::{Extent, Step, Steps};
 use super::usage::Dead;
 use crate::engine::{Family, Loss};
 use crate::planted;
@@ -78,7 +78,7 @@ impl Source {
 
     /// Tells why a value cannot be read, as far as that is known without reading it. `length` is
     /// that of the file, if there is one.
-    fn fault(&self, length: Option<u32>, value: Place) -> Option<Fault> {
+    fn fault(&self, length: Option<u32>, value: Extent) -> Option<Fault> {
         let (Self::Index { damaged, .. } | Self::Scan(Scan { damaged, .. })) = self;
         match length {
             _ if value.length == 0 => None,
@@ -98,7 +98,7 @@ pub(super) struct Replay {
     pub(super) holes: Vec<Loss>,
     /// Values that cannot be read and were not recorded as lost before, each with the readable one
     /// that it has replaced.
-    pub(super) unreadable: BTreeMap<(Family, Bytes), (Place, Option<Place>)>,
+    pub(super) unreadable: BTreeMap<(Family, Bytes), (Extent, Option<Extent>)>,
     /// What the log records after its last write.
     pub(super) recorded: Recorded,
 }
@@ -167,7 +167,7 @@ impl Replay {
         }
     }
 
-    fn put(&mut self, family: &str, key: &[u8], value: Place, fault: Option<Fault>) {
+    fn put(&mut self, family: &str, key: &[u8], value: Extent, fault: Option<Fault>) {
         if fault.is_some() && planted::is("log-loss-forgotten") {
             return self.index.skip(key, value);
         }
@@ -175,7 +175,7 @@ impl Replay {
         let loss = fault.and_then(|fault| self.index.note_damage(family, key, value, &fault));
         if let Some(entry) = loss.and_then(|loss| loss.entry) {
             let older = match self.unreadable.get(&entry) {
-                Some((place, older)) if Some(*place) == replaced => *older,
+                Some((extent, older)) if Some(*extent) == replaced => *older,
                 _ => replaced,
             };
             self.unreadable.insert(entry, (value, older));
@@ -208,10 +208,10 @@ impl Replay {
     /// Forgets the unreadable values that later writes have replaced, and reports the others.
     pub(super) fn finish(&mut self) {
         let usage = &self.index.usage;
-        (self.unreadable).retain(|_, (place, _)| usage.is_alive(*place));
+        (self.unreadable).retain(|_, (extent, _)| usage.is_alive(*extent));
         let mut by_segment = BTreeMap::<u32, u64>::new();
-        for (place, _) in self.unreadable.values() {
-            *by_segment.entry(place.at.segment).or_default() += 1;
+        for (extent, _) in self.unreadable.values() {
+            *by_segment.entry(extent.at.segment).or_default() += 1;
         }
         for (segment, values) in by_segment {
             let file = segment::log_name(segment);

@@ -50,7 +50,7 @@ impl Core {
                 let _upkeep = self.upkeep.lock();
                 let mut walk = self.walk(segment)?;
                 let first = if number == at.segment { at.offset } else { 0 };
-                walk.entries.retain(|entry| entry.place.nth >= first);
+                walk.entries.retain(|entry| entry.extent.nth >= first);
                 walk
             }
         };
@@ -60,7 +60,7 @@ impl Core {
         let next = match walk.entries.front() {
             Some(entry) => {
                 let segment = number;
-                let offset = entry.place.nth;
+                let offset = entry.extent.nth;
                 let next = Position { segment, offset }.into();
                 scrub.walk = Some((next, walk));
                 Some(next)

@@ -16,7 +16,7 @@ use crate::engine::Op;
 /// One entry of a record. `V` is the value of a put: its place if it is read, its content if it is
 /// written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step<'a, V = Place> {
+pub(super) enum Step<'a, V = Extent> {
     Put {
         family: &'a str,
         key: &'a [u8],
@@ -61,7 +61,7 @@ pub(super) enum Content<'a> {
 
 /// Place of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Extent {
     pub(super) at: Position,
     pub(super) length: u32,
     /// That of no bytes is 0. A lost value has no bytes, and here the number of its old segment.
@@ -70,7 +70,7 @@ pub(super) struct Place {
     pub(super) nth: u32,
 }
 
-impl Place {
+impl Extent {
     /// Returns the segment in which the value was lost, if it was.
     pub(super) fn lost_in(self) -> Option<u32> {
         (self.length == 0 && self.checksum != 0).then_some(self.checksum)
@@ -174,7 +174,7 @@ impl<'a> NewStep<'a> {
             Self::Put { family, key, value } => match value {
                 Content::Bytes(value) => {
                     out.key(PUT, family, key);
-                    out.place(value_at, value);
+                    out.extent(value_at, value);
                 }
                 Content::LostIn(segment) => {
                     out.key(LOST, family, key);
@@ -202,7 +202,7 @@ impl<'a> NewStep<'a> {
             Self::Format => {
                 out.encoding = Encoding::Long;
                 out.key(PUT, FORMAT_FAMILY, &[]);
-                out.place(value_at, &[]);
+                out.extent(value_at, &[]);
             }
         }
     }
@@ -260,7 +260,7 @@ impl<S: Sink> Writer<'_, S> {
         self.counted(key);
     }
 
-    fn place(&mut self, offset: u32, value: &[u8]) {
+    fn extent(&mut self, offset: u32, value: &[u8]) {
         if self.encoding == Encoding::Long {
             self.number(offset);
             self.length(value.len());
@@ -335,7 +335,7 @@ impl<'a> Steps<'a> {
     }
 
     /// The puts among the steps.
-    pub(super) fn puts(self) -> impl Iterator<Item = (&'a str, &'a [u8], Place)> {
+    pub(super) fn puts(self) -> impl Iterator<Item = (&'a str, &'a [u8], Extent)> {
         self.filter_map(|step| match step? {
             Step::Put { family, key, value } => Some((family, key, value)),
             _ => None,
@@ -396,7 +396,7 @@ impl<'a> Steps<'a> {
         let segment = self.segment;
         let nth = self.puts;
         self.puts += 1;
-        let value = Place {
+        let value = Extent {
             at: Position { segment, offset },
             length,
             checksum,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::step::Place;
+use super::step::Extent;
 use crate::planted;
 
 /// The use of all segments.
@@ -39,14 +39,14 @@ pub(super) struct Dead<'a> {
 }
 
 impl Dead<'_> {
-    pub(super) fn has(self, value: Place) -> bool {
+    pub(super) fn has(self, value: Extent) -> bool {
         let byte = self.bits.get(value.nth as usize / 8);
         byte.is_some_and(|byte| byte >> (value.nth % 8) & 1 == 1)
     }
 }
 
 impl Use {
-    pub(super) fn is_alive(&self, value: Place) -> bool {
+    pub(super) fn is_alive(&self, value: Extent) -> bool {
         let of = self.puts;
         let bits = self.dead.as_slice();
         value.nth < of && !Dead { of, bits }.has(value)
@@ -58,12 +58,12 @@ impl Usage {
         self.segments.get(&segment).unwrap_or(&UNUSED)
     }
 
-    pub(super) fn is_alive(&self, value: Place) -> bool {
+    pub(super) fn is_alive(&self, value: Extent) -> bool {
         self.of(value.at.segment).is_alive(value)
     }
 
     /// Counts the next put of a segment.
-    pub(super) fn add(&mut self, key: &[u8], value: Place) {
+    pub(super) fn add(&mut self, key: &[u8], value: Extent) {
         let used = self.segments.entry(value.at.segment).or_default();
         used.puts += 1;
         used.live_puts += 1;
@@ -72,7 +72,7 @@ impl Usage {
     }
 
     /// Notes that a put was overwritten or deleted.
-    pub(super) fn take_off(&mut self, key: &[u8], value: Place) {
+    pub(super) fn take_off(&mut self, key: &[u8], value: Extent) {
         let used = self.segments.entry(value.at.segment).or_default();
         let byte = value.nth as usize / 8;
         if used.dead.len() <= byte {
@@ -126,7 +126,7 @@ pub(super) fn listed(mut manifest: &[u8]) -> impl Iterator<Item = (u32, Dead<'_>
 }
 
 /// Approximate size of a short put with its value.
-fn entry_bytes(key: &[u8], value: Place) -> u64 {
+fn entry_bytes(key: &[u8], value: Extent) -> u64 {
     let step = if value.length == 0 { 3 } else { 12 };
     step + key.len() as u64 + u64::from(value.length)
 }

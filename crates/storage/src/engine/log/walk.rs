@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use super::fault::Fault;
 use super::scan::Scan;
 use super::segment::{self, Segment};
-use super::step::{Place, Steps};
+use super::step::{Extent, Steps};
 use super::{Core, files};
 use crate::Result;
 use crate::engine::{EVERYTHING, Family};
@@ -17,7 +17,7 @@ use crate::engine::{EVERYTHING, Family};
 pub(super) struct Entry {
     pub(super) family: Family,
     pub(super) key: Bytes,
-    pub(super) place: Place,
+    pub(super) extent: Extent,
 }
 
 /// The entries of a segment that were alive when the walk began, and are not read yet.
@@ -107,12 +107,16 @@ impl Core {
         let families = index.view.tables.names();
         drop(index);
         let alive = Steps::of(number, steps).puts();
-        let alive = alive.filter(|(.., place)| used.is_alive(*place));
-        let entries = alive.filter_map(|(name, key, place)| {
+        let alive = alive.filter(|(.., extent)| used.is_alive(*extent));
+        let entries = alive.filter_map(|(name, key, extent)| {
             let family = families.iter().find(|family| family.as_str() == name)?;
             let family = family.clone();
             let key = steps.slice_ref(key);
-            Some(Entry { family, key, place })
+            Some(Entry {
+                family,
+                key,
+                extent,
+            })
         });
         entries.collect()
     }
@@ -123,14 +127,14 @@ impl Core {
         let mut entries = Vec::new();
         for family in tables.names() {
             let all = tables.table(&family)?.range(EVERYTHING);
-            let within = all.filter(|(_, place)| place.at.segment == number);
-            entries.extend(within.map(|(key, place)| Entry {
+            let within = all.filter(|(_, extent)| extent.at.segment == number);
+            entries.extend(within.map(|(key, extent)| Entry {
                 family: family.clone(),
                 key,
-                place: *place,
+                extent: *extent,
             }));
         }
-        entries.sort_unstable_by_key(|entry| entry.place.nth);
+        entries.sort_unstable_by_key(|entry| entry.extent.nth);
         Ok(entries.into())
     }
 
@@ -147,14 +151,14 @@ impl Core {
         let mut entries = Vec::new();
         let mut span = None;
         while entries.len() < count
-            && let Some(Entry { place, .. }) = walk.entries.front()
+            && let Some(Entry { extent, .. }) = walk.entries.front()
         {
-            if place.length > 0 {
-                let from = span.map_or(place.at.offset, |(from, _)| from);
-                if span.is_some() && place.end().saturating_sub(from) as usize > limit_bytes {
+            if extent.length > 0 {
+                let from = span.map_or(extent.at.offset, |(from, _)| from);
+                if span.is_some() && extent.end().saturating_sub(from) as usize > limit_bytes {
                     break;
                 }
-                span = Some((from, place.end()));
+                span = Some((from, extent.end()));
             }
             entries.extend(walk.entries.pop_front());
         }
@@ -169,16 +173,16 @@ impl Core {
         let was_unreadable = self.index.read().is_unreadable(segment.number);
         let mut values = Vec::with_capacity(entries.len());
         for entry in entries {
-            let found = entry.place.within(from, &bytes);
+            let found = entry.extent.within(from, &bytes);
             let value = match found.filter(|found| !found.is_empty()) {
                 Some(found) => Ok(bytes.slice_ref(found)),
                 // Reading the value alone tells whether it is damaged or unreadable.
-                None => self.fetch(segment, entry.place),
+                None => self.fetch(segment, entry.extent),
             };
             match &value {
-                Ok(_) if was_unreadable => self.index.write().clear_damage(entry.place),
+                Ok(_) if was_unreadable => self.index.write().clear_damage(entry.extent),
                 Ok(_) => {}
-                Err(fault) => match self.damaged(&entry.family, &entry.key, entry.place, fault) {
+                Err(fault) => match self.damaged(&entry.family, &entry.key, entry.extent, fault) {
                     crate::Error::Corrupted { .. } => {}
                     other => return Err(other),
                 },

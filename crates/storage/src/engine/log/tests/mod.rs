@@ -48,12 +48,12 @@ fn logs(directory: &Path) -> Vec<PathBuf> {
 fn change_last(directory: &Path, bytes: &[u8]) {
     let found = logs(directory).into_iter().rev().find_map(|file| {
         let content = std::fs::read(&file).unwrap();
-        let mut places = content.windows(bytes.len());
-        let place = places.rposition(|found| found == bytes)?;
-        Some((file, content, place))
+        let mut extents = content.windows(bytes.len());
+        let extent = extents.rposition(|found| found == bytes)?;
+        Some((file, content, extent))
     });
-    let (file, mut content, place) = found.unwrap();
-    content[place] ^= 0x10;
+    let (file, mut content, extent) = found.unwrap();
+    content[extent] ^= 0x10;
     std::fs::write(file, content).unwrap();
 }
 

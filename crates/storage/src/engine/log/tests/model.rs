@@ -295,7 +295,7 @@ fn a_flipped_bit_is_noticed_or_has_no_effect() {
         }
         life.engine = None;
         life.disk.restart();
-        let place = life.disk.flip_bit(None);
+        let extent = life.disk.flip_bit(None);
         life.open();
         let view = life.engine().snapshot();
         let mut found = Content::new();
@@ -305,7 +305,7 @@ fn a_flipped_bit_is_noticed_or_has_no_effect() {
                 match entry {
                     Ok((key, value)) => {
                         let entry = ((family, key), value);
-                        assert!(life.written.contains(&entry), "seed {seed}: {place:?}");
+                        assert!(life.written.contains(&entry), "seed {seed}: {extent:?}");
                         found.insert(entry.0, entry.1);
                     }
                     Err(Error::Corrupted { .. }) => errors += 1,
@@ -316,7 +316,7 @@ fn a_flipped_bit_is_noticed_or_has_no_effect() {
         drop(view);
         let is_lost = life.engine().lost_synced_writes();
         let is_whole = errors == 0 && found == *life.visible();
-        assert!(is_whole || is_lost || errors > 0, "seed {seed}: {place:?}");
+        assert!(is_whole || is_lost || errors > 0, "seed {seed}: {extent:?}");
         let is_newest = |(entry, value)| life.visible().get(entry) == Some(value);
         let is_named = life
             .engine()
@@ -325,7 +325,7 @@ fn a_flipped_bit_is_noticed_or_has_no_effect() {
             .all(|loss| loss.entry.is_some());
         assert!(
             !is_named || found.iter().all(is_newest),
-            "seed {seed}: {place:?}"
+            "seed {seed}: {extent:?}"
         );
         lost += usize::from(is_lost);
         unreadable += errors;
@@ -338,7 +338,7 @@ fn a_flipped_bit_is_noticed_or_has_no_effect() {
         life.open();
         assert!(
             !life.engine().lost_synced_writes(),
-            "seed {seed}: {place:?}"
+            "seed {seed}: {extent:?}"
         );
     }
     assert!(lost > 0 && unreadable > 0, "{lost} {unreadable}");

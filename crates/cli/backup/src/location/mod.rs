@@ -14,7 +14,7 @@ use crate::{Error, Result};
 
 /// A directory of files that are written and read as a whole. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Place(Kind);
+pub struct Location(Kind);
 
 #[derive(Debug, Clone)]
 enum Kind {
@@ -33,8 +33,8 @@ pub(crate) struct Listing {
 
 /// Evaluates an expression for the store of either kind.
 macro_rules! with_store {
-    ($place:expr, $store:ident => $work:expr) => {
-        match &$place.0 {
+    ($location:expr, $store:ident => $work:expr) => {
+        match &$location.0 {
             Kind::Directory($store) => $work,
             #[cfg(feature = "s3")]
             Kind::S3($store) => $work,
@@ -42,12 +42,12 @@ macro_rules! with_store {
     };
 }
 
-impl Place {
+impl Location {
     /// Opens a directory, which need not exist, or `s3://BUCKET/PATH` with the `AWS_` variables of
     /// the environment. Reads nothing yet.
     ///
     /// # Errors
-    /// [`Error::Place`]
+    /// [`Error::Location`]
     pub fn open(text: &str) -> Result<Self> {
         let kind = match text.split_once("://") {
             None if text.is_empty() => Err("name a directory, or s3://BUCKET/PATH".to_owned()),
@@ -64,8 +64,8 @@ impl Place {
             Some(("s3", _)) => Err("this program was built without the feature `s3`".to_owned()),
             Some(_) => Err("only directories and s3://BUCKET/PATH are supported".to_owned()),
         };
-        kind.map(Self).map_err(|reason| Error::Place {
-            place: text.to_owned(),
+        kind.map(Self).map_err(|reason| Error::Location {
+            location: text.to_owned(),
             reason,
         })
     }
@@ -137,7 +137,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         with_store!(self, store => store.fmt(f))
     }

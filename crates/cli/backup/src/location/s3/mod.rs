@@ -83,8 +83,8 @@ impl Path {
     }
 
     pub(super) fn on_wait(&self, report: impl Fn(&str) + Send + Sync + 'static) {
-        let place = self.to_string();
-        let report = move |text: &str| report(&format!("{place}: {text}"));
+        let location = self.to_string();
+        let report = move |text: &str| report(&format!("{location}: {text}"));
         self.bucket.retry.on_wait(Arc::new(report));
     }
 
