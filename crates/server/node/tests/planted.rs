@@ -206,7 +206,7 @@ fn a_lost_vote_decides() -> bool {
         let (mut response, _) = acceptor.update(PARTITION, &key, step).unwrap();
         Vote {
             node: NodeId(node),
-            standing: response.standings.remove(0),
+            voter_state: response.voter_states.remove(0),
             slot: response.slot,
         }
     };
@@ -215,10 +215,10 @@ fn a_lost_vote_decides() -> bool {
         assert!(acceptor.promote(PARTITION, 0, 0).unwrap());
     }
     let lost = accept(1, &first);
-    let mut learner = acceptor(1).standing(PARTITION).unwrap();
+    let mut learner = acceptor(1).voter_state(PARTITION).unwrap();
     learner.generations.insert(1, 1);
     let survey = Survey {
-        standings: vec![learner],
+        voter_states: vec![learner],
         ..Survey::default()
     };
     assert_eq!(second.survey(&ring, &survey).unwrap().0.listed, []);

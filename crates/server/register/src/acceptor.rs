@@ -1,4 +1,4 @@
-//! The acceptor of CASPaxos: a [`Slot`] for each key and a [`Standing`] for each partition, on
+//! The acceptor of CASPaxos: a [`Slot`] for each key and a [`VoterState`] for each partition, on
 //! disk.
 //!
 //! Paxos is safe only if an acceptor remembers what it has promised and accepted. So in each
@@ -38,7 +38,7 @@ use prost::Message;
 pub use self::copies::ExpectedCopy;
 use crate::digest::{GenerationsHash, StoredVote};
 use crate::summary::Summary;
-use crate::{Listed, ReadVote, Response, Slot, Standing, Survey};
+use crate::{Listed, ReadVote, Response, Slot, Survey, VoterState};
 
 /// The meta entry with the *era*, a random number. A promotion is valid only in the era in which it
 /// was saved, so deleting this one entry demotes the node in all partitions.
@@ -62,7 +62,7 @@ pub struct Acceptor {
 
 #[derive(Default)]
 struct Partition {
-    saved: SavedStanding,
+    saved: SavedVoterState,
     /// Of the saved standing.
     generations: GenerationsHash,
     /// The last write since the opening.
@@ -75,19 +75,19 @@ struct Partition {
 
 /// The meta entry of a partition.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct SavedStanding {
+pub(crate) struct SavedVoterState {
     /// The [era](ERA) of the last promotion, [`ERA_OF_NEWCOMER`] or [`ERA_AFTER_LOSS`].
     #[prost(fixed64, tag = "1")]
     era: u64,
     #[prost(message, required, tag = "2")]
-    standing: Standing,
+    voter_state: VoterState,
 }
 
-impl SavedStanding {
+impl SavedVoterState {
     /// Earlier releases mark no loss. There, a generation shows that the node has voted before.
     fn is_newcomer(&self, me: NodeId) -> bool {
-        let is_untouched = self.era == 0 && self.standing.generation(me) == 0;
-        !self.standing.is_voter && (self.era == ERA_OF_NEWCOMER || is_untouched)
+        let is_untouched = self.era == 0 && self.voter_state.generation(me) == 0;
+        !self.voter_state.is_voter && (self.era == ERA_OF_NEWCOMER || is_untouched)
     }
 }
 
@@ -183,7 +183,11 @@ impl Acceptor {
             if saved.is_newcomer(self.me()) {
                 saved.era = ERA_OF_NEWCOMER;
             }
-            *saved.standing.generations.entry(self.me().0).or_default() += 1;
+            *saved
+                .voter_state
+                .generations
+                .entry(self.me().0)
+                .or_default() += 1;
             partition.save(saved, |batch| self.store.write(batch))
         })
     }
@@ -192,8 +196,8 @@ impl Acceptor {
     /// [`losses`](Self::losses) has changed meanwhile. Returns whether it did. Not synced.
     pub fn promote(&self, id: PartitionId, generation: u64, losses: u64) -> Result<bool> {
         self.locked(id, |partition| {
-            let standing = &partition.saved.standing;
-            if standing.generation(self.me()) != generation || self.losses() != losses {
+            let voter_state = &partition.saved.voter_state;
+            if voter_state.generation(self.me()) != generation || self.losses() != losses {
                 return Ok(false);
             }
 
@@ -218,14 +222,14 @@ impl Acceptor {
         })
     }
 
-    /// Returns whether the votes of this node [count](Standing::counts) in a partition.
+    /// Returns whether the votes of this node [count](VoterState::counts) in a partition.
     pub fn counts(&self, id: PartitionId) -> Result<bool> {
-        self.locked(id, |partition| Ok(partition.saved.standing.counts()))
+        self.locked(id, |partition| Ok(partition.saved.voter_state.counts()))
     }
 
     /// Returns whether this node is a voter in a partition, proven or not.
     pub fn is_voter(&self, id: PartitionId) -> Result<bool> {
-        self.locked(id, |partition| Ok(partition.saved.standing.is_voter))
+        self.locked(id, |partition| Ok(partition.saved.voter_state.is_voter))
     }
 
     /// Returns whether this node may be a voter in any partition. O(1).
@@ -234,8 +238,8 @@ impl Acceptor {
     }
 
     /// The standing of this node in a partition.
-    pub fn standing(&self, id: PartitionId) -> Result<Standing> {
-        self.locked(id, |partition| Ok(partition.saved.standing.clone()))
+    pub fn voter_state(&self, id: PartitionId) -> Result<VoterState> {
+        self.locked(id, |partition| Ok(partition.saved.voter_state.clone()))
     }
 
     /// The last write of a partition. It must be synced before others learn the standing: a
@@ -261,7 +265,7 @@ impl Acceptor {
             let (slot, _) = self.slot(partition, key)?;
             admit()?;
 
-            let vote = ReadVote::new(slot, &partition.saved.standing);
+            let vote = ReadVote::new(slot, &partition.saved.voter_state);
             Ok(vote.filter(|_| self.is_synced(partition)))
         })
     }
@@ -278,7 +282,7 @@ impl Acceptor {
             let record = self.store.cached_register(key)?;
             admit()?;
 
-            let counts = partition.saved.standing.counts() && self.is_synced(partition);
+            let counts = partition.saved.voter_state.counts() && self.is_synced(partition);
             Ok(record.map(|record| {
                 StoredVote::new(record.unwrap_or_default(), partition.generations)
                     .filter(|_| counts)
@@ -319,7 +323,7 @@ impl Acceptor {
             let response = Response {
                 is_outbid: !is_granted,
                 slot,
-                standings: vec![partition.saved.standing.clone()],
+                voter_states: vec![partition.saved.voter_state.clone()],
                 ..Response::default()
             };
             Ok((response, partition.written))
@@ -335,15 +339,15 @@ impl Acceptor {
         // Merge what the sender knows, and note whether this node was a voter before the listing.
         let mut ids = Vec::new();
         let mut before = Vec::new();
-        for theirs in &survey.standings {
+        for theirs in &survey.voter_states {
             let id = PartitionId(theirs.partition);
             self.locked(id, |partition| {
                 let mut saved = partition.saved.clone();
-                if theirs.generation(self.me()) > saved.standing.generation(self.me()) {
+                if theirs.generation(self.me()) > saved.voter_state.generation(self.me()) {
                     saved.era = ERA_AFTER_LOSS;
                 }
-                saved.standing.merge(self.me(), theirs);
-                before.push((saved.standing.is_voter, saved.standing.unproven_floor));
+                saved.voter_state.merge(self.me(), theirs);
+                before.push((saved.voter_state.is_voter, saved.voter_state.unproven_floor));
                 if saved == partition.saved {
                     return Ok(());
                 }
@@ -359,13 +363,13 @@ impl Acceptor {
         // The standings are read after the page, so that their floors cover every register that was
         // forgotten meanwhile. A promotion meanwhile is not reported: the page may predate it.
         for (id, (was_voter, unproven_floor)) in ids.into_iter().zip(before) {
-            let mut standing = self.locked(id, |partition| {
+            let mut voter_state = self.locked(id, |partition| {
                 written = written.max(partition.written);
-                Ok::<_, Error>(partition.saved.standing.clone())
+                Ok::<_, Error>(partition.saved.voter_state.clone())
             })?;
-            standing.is_voter &= was_voter;
-            standing.unproven_floor = unproven_floor;
-            response.standings.push(standing);
+            voter_state.is_voter &= was_voter;
+            voter_state.unproven_floor = unproven_floor;
+            response.voter_states.push(voter_state);
         }
 
         Ok((response, written))
@@ -407,7 +411,7 @@ impl Acceptor {
             // The floor in memory rises even if the write fails, since a failed write may still
             // take effect after a crash.
             if !planted::is("floor-not-raised") {
-                let floor = &mut partition.saved.standing.floor;
+                let floor = &mut partition.saved.voter_state.floor;
                 *floor = promised.saturating_add(1).max(*floor);
             }
             let saved = partition.saved.clone();
@@ -424,11 +428,11 @@ impl Acceptor {
     /// Promises `ballot` for all keys of a partition that have no record. Not synced.
     pub fn raise_floor(&self, id: PartitionId, ballot: u64) -> Result<()> {
         self.locked(id, |partition| {
-            if ballot <= partition.saved.standing.floor {
+            if ballot <= partition.saved.voter_state.floor {
                 return Ok(());
             }
             let mut saved = partition.saved.clone();
-            saved.standing.floor = ballot;
+            saved.voter_state.floor = ballot;
             partition.save(saved, |batch| self.store.write(batch))
         })
     }
@@ -456,7 +460,7 @@ impl Acceptor {
             Err(error) => return Err(error),
         }
 
-        let mut floor = partition.saved.standing.floor;
+        let mut floor = partition.saved.voter_state.floor;
         if key.keyspace().incarnation() > 0 {
             // The keyspace was dropped or cleared. The key may have records of earlier
             // incarnations, which the floor does not cover yet. Its versions must rise above
@@ -516,8 +520,8 @@ impl Acceptor {
     fn make_voter(&self, partition: &mut Partition, unproven_floor: Option<u64>) -> Result<()> {
         let mut saved = partition.saved.clone();
         saved.era = self.era.load(SeqCst);
-        saved.standing.is_voter = true;
-        saved.standing.unproven_floor = unproven_floor;
+        saved.voter_state.is_voter = true;
+        saved.voter_state.unproven_floor = unproven_floor;
 
         let era = saved.era.to_be_bytes();
         partition.save(saved, |mut batch| {
@@ -531,7 +535,7 @@ impl Acceptor {
             let saved = &partition.saved;
             let is_marked =
                 saved.era == era || era == ERA_OF_NEWCOMER && saved.is_newcomer(self.me());
-            if !saved.standing.is_voter && is_marked && span.is_none() {
+            if !saved.voter_state.is_voter && is_marked && span.is_none() {
                 return Ok(());
             }
             self.lose(era, partition, |batch| match span {
@@ -551,7 +555,7 @@ impl Acceptor {
         self.losses.fetch_add(1, SeqCst);
         let mut saved = partition.saved.clone();
         saved.era = era;
-        saved.standing.is_voter = false;
+        saved.voter_state.is_voter = false;
         partition.summary = None;
         partition.save(saved, write)
     }
@@ -566,24 +570,24 @@ impl Acceptor {
         let partition = match stripe.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(vacant) => {
-                let mut saved: SavedStanding = match self.store.meta_get(&entry_name(id.0)) {
+                let mut saved: SavedVoterState = match self.store.meta_get(&entry_name(id.0)) {
                     // The node is then a learner, and gets the rest from the other owners.
-                    Err(Error::DamagedMeta { .. }) => SavedStanding {
+                    Err(Error::DamagedMeta { .. }) => SavedVoterState {
                         era: ERA_AFTER_LOSS,
-                        ..SavedStanding::default()
+                        ..SavedVoterState::default()
                     },
                     saved => decode(saved?.unwrap_or_default())?,
                 };
 
-                saved.standing.partition = id.0;
+                saved.voter_state.partition = id.0;
                 // The disk may be an old copy, so the node is unproven until it has caught up.
                 if !planted::is("start-trusted") {
-                    let floor = saved.standing.floor;
-                    saved.standing.unproven_floor.get_or_insert(floor);
+                    let floor = saved.voter_state.floor;
+                    saved.voter_state.unproven_floor.get_or_insert(floor);
                 }
 
                 vacant.insert(Partition {
-                    generations: GenerationsHash::of(&saved.standing),
+                    generations: GenerationsHash::of(&saved.voter_state),
                     saved,
                     ..Partition::default()
                 })
@@ -591,7 +595,7 @@ impl Acceptor {
         };
 
         // A promotion of an earlier era is void.
-        partition.saved.standing.is_voter &= partition.saved.era == self.era.load(SeqCst);
+        partition.saved.voter_state.is_voter &= partition.saved.era == self.era.load(SeqCst);
         work(partition)
     }
 
@@ -612,14 +616,14 @@ impl Partition {
     /// Writes the meta entry, in one batch with what `write` adds. Memory changes only on success.
     fn save(
         &mut self,
-        saved: SavedStanding,
+        saved: SavedVoterState,
         write: impl FnOnce(Batch) -> Result<WriteSeq>,
     ) -> Result<()> {
         let mut batch = Batch::new();
-        let name = entry_name(saved.standing.partition);
+        let name = entry_name(saved.voter_state.partition);
         ObjectStore::stage_meta(&mut batch, &name, saved.encode_to_vec());
         self.written = Some(write(batch)?);
-        self.generations = GenerationsHash::of(&saved.standing);
+        self.generations = GenerationsHash::of(&saved.voter_state);
         self.saved = saved;
         Ok(())
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::summary::mix;
-use crate::{Register, Response, Slot, Standing};
+use crate::{Register, Response, Slot, VoterState};
 
 /// What a proven voter has synced for a key. If the votes of a majority have one digest, their
 /// value is the one that [`Owners::chosen`](crate::Owners::chosen) would find.
@@ -22,9 +22,9 @@ pub struct ReadVote {
 
 impl ReadVote {
     /// Returns `None` if the votes of this standing do not count.
-    pub(crate) fn new(slot: Slot, standing: &Standing) -> Option<Self> {
+    pub(crate) fn new(slot: Slot, voter_state: &VoterState) -> Option<Self> {
         Some(Self {
-            digest: digest(&slot, standing)?,
+            digest: digest(&slot, voter_state)?,
             register: slot.register,
         })
     }
@@ -66,7 +66,7 @@ impl StoredVote {
 impl Response {
     /// Returns the [digest](ReadVote::digest) of a vote; `None` if it is refused or does not count.
     pub fn digest(&self) -> Option<NonZeroU64> {
-        digest(&self.slot, self.standings.last()?).filter(|_| !self.is_outbid)
+        digest(&self.slot, self.voter_states.last()?).filter(|_| !self.is_outbid)
     }
 }
 
@@ -75,8 +75,8 @@ impl Response {
 pub(crate) struct GenerationsHash(u64);
 
 impl GenerationsHash {
-    pub(crate) fn of(standing: &Standing) -> Self {
-        let generations = standing.generations.iter();
+    pub(crate) fn of(voter_state: &VoterState) -> Self {
+        let generations = voter_state.generations.iter();
         let numbers = generations.flat_map(|(node, generation)| [*node, *generation]);
         Self(numbers.fold(0, mix))
     }
@@ -86,9 +86,9 @@ impl GenerationsHash {
     }
 }
 
-fn digest(slot: &Slot, standing: &Standing) -> Option<NonZeroU64> {
-    let digest = GenerationsHash::of(standing).with(slot.accepted);
-    digest.filter(|_| standing.counts())
+fn digest(slot: &Slot, voter_state: &VoterState) -> Option<NonZeroU64> {
+    let digest = GenerationsHash::of(voter_state).with(slot.accepted);
+    digest.filter(|_| voter_state.counts())
 }
 
 #[cfg(test)]
@@ -103,11 +103,11 @@ mod tests {
         let bit = |at: u64| case >> at & 1;
         Vote {
             node: NodeId(node),
-            standing: Standing {
+            voter_state: VoterState {
                 is_voter: bit(0) == 1,
                 unproven_floor: (bit(1) == 1).then_some(0),
                 generations: [(1, 1 + bit(2)), (2, 1 + bit(3))].into(),
-                ..Standing::default()
+                ..VoterState::default()
             },
             slot: Slot {
                 accepted: bit(4),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     fn digest(vote: &Vote) -> Option<NonZeroU64> {
-        Some(ReadVote::new(vote.slot.clone(), &vote.standing)?.digest)
+        Some(ReadVote::new(vote.slot.clone(), &vote.voter_state)?.digest)
     }
 
     #[test]
@@ -130,7 +130,8 @@ mod tests {
         for case in 0..1 << 12 {
             let votes = [vote(1, case), vote(2, case >> 6)];
             let are_equal = digest(&votes[0]).is_some() && digest(&votes[0]) == digest(&votes[1]);
-            let know_the_same = votes[0].standing.generations == votes[1].standing.generations;
+            let know_the_same =
+                votes[0].voter_state.generations == votes[1].voter_state.generations;
             let is_chosen = owners.chosen(&votes).is_some();
             assert_eq!(are_equal, is_chosen && know_the_same, "{votes:?}");
         }

@@ -3,7 +3,7 @@
 use dynamokv_testkit::golden::check_fields;
 
 use super::Verdict;
-use super::acceptor::SavedStanding;
+use super::acceptor::SavedVoterState;
 use super::command::{Command, Outcome};
 use super::content::Packed;
 use super::functions::{Call, IfVersion, Increment, Put, Recover, Restore, Touch};
@@ -12,11 +12,11 @@ use super::lease::Lease;
 use super::message::{Forget, Listed, Proposal, Request, Response, Survey};
 use super::receipts::{Receipt, Receipts};
 use super::slot::{RecentWrite, Register, Slot};
-use super::standing::Standing;
+use super::voter_state::VoterState;
 
 #[test]
 fn the_fields_in_acceptor_are_stable() {
-    check_fields::<SavedStanding>(
+    check_fields::<SavedVoterState>(
         "09 0100000000000000 = era: 1
          12 0308ac02         = standing: { partition: 300",
     );
@@ -192,8 +192,8 @@ fn the_fields_in_slot_are_stable() {
 }
 
 #[test]
-fn the_fields_in_standing_are_stable() {
-    check_fields::<Standing>(
+fn the_fields_in_voter_state_are_stable() {
+    check_fields::<VoterState>(
         "08 ac02                     = partition: 300
          10 01                       = is_voter: true
          18 8080808010               = floor: 4294967296

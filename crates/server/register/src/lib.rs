@@ -15,8 +15,8 @@ mod owners;
 mod receipts;
 mod round;
 mod slot;
-mod standing;
 mod summary;
+mod voter_state;
 
 pub use acceptor::Acceptor;
 #[doc(hidden)]
@@ -31,5 +31,5 @@ pub use owners::{Owners, Vote};
 pub use receipts::NAMED_RECEIPTS_MAX;
 pub use round::Round;
 pub use slot::{RecentWrite, Register, Slot};
-pub use standing::Standing;
 pub use summary::{Outline, Present};
+pub use voter_state::VoterState;

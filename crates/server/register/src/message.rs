@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dynamokv_storage::Splices;
 use prost::{Message, Oneof};
 
-use crate::{Register, Slot, Standing};
+use crate::{Register, Slot, VoterState};
 
 /// Limits of a page: its registers, and their keys.
 pub(crate) const PAGE_ITEMS: usize = 512;
@@ -80,7 +80,7 @@ impl Proposal {
 pub struct Survey {
     /// What the sender knows of each partition, ascending. The receiver merges it first.
     #[prost(message, repeated, tag = "1")]
-    pub standings: Vec<Standing>,
+    pub voter_states: Vec<VoterState>,
     /// The page begins after this key.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub after: Option<Bytes>,
@@ -125,7 +125,7 @@ pub struct Response {
     pub slot: Slot,
     /// Its standing in each partition of the request.
     #[prost(message, repeated, tag = "3")]
-    pub standings: Vec<Standing>,
+    pub voter_states: Vec<VoterState>,
     /// The page of a survey, ascending.
     #[prost(message, repeated, tag = "4")]
     pub listed: Vec<Listed>,

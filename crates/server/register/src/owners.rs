@@ -1,7 +1,7 @@
 //! Which votes are a quorum, and which value they report.
 //!
-//! A quorum has, in each deciding ring, a majority of proven voters (see [`Standing`]), or else all
-//! owners that are not removed. A ring that is being filled needs the same, but there learners
+//! A quorum has, in each deciding ring, a majority of proven voters (see [`VoterState`]), or else
+//! all owners that are not removed. A ring that is being filled needs the same, but there learners
 //! count. A vote does not count as a voter's if another vote knows a later generation of its
 //! sender, which may have lost its disk after voting.
 //!
@@ -11,7 +11,7 @@
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted;
 
-use crate::{Slot, Standing};
+use crate::{Slot, VoterState};
 
 /// The answer of an owner that has granted a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -19,7 +19,7 @@ pub struct Vote {
     /// The owner.
     pub node: NodeId,
     /// Its standing in the partition.
-    pub standing: Standing,
+    pub voter_state: VoterState,
     /// Its slot of the key.
     pub slot: Slot,
 }
@@ -61,14 +61,14 @@ impl Owners {
     pub fn with_unproven(&self, votes: &[Vote]) -> Option<Vec<Vote>> {
         if votes
             .iter()
-            .all(|vote| vote.standing.unproven_floor.is_none())
+            .all(|vote| vote.voter_state.unproven_floor.is_none())
         {
             return None;
         }
 
         let mut trusted = votes.to_vec();
         for vote in &mut trusted {
-            vote.standing.unproven_floor = None;
+            vote.voter_state.unproven_floor = None;
         }
         (self.is_quorum(&trusted) && !self.is_quorum(votes)).then_some(trusted)
     }
@@ -95,7 +95,7 @@ impl Owners {
         let has_it = |node: &&NodeId| {
             let is_same =
                 |vote: &Vote| vote.node == **node && ballots(&vote.slot) == ballots(latest);
-            votes.iter().any(is_same) && has_valid_standing(votes, **node, Standing::counts)
+            votes.iter().any(is_same) && has_valid_voter_state(votes, **node, VoterState::counts)
         };
         let is_quorum = |ring: &Vec<NodeId>| {
             let holders = ring.iter().filter(has_it).count();
@@ -115,19 +115,21 @@ impl Owners {
     pub fn latest<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
         // Find the highest rank that half of the owners reach.
         let meet_every_majority = |rank: &u64| {
-            let reaches = |standing: &Standing| standing.rank() >= Some(*rank);
+            let reaches = |voter_state: &VoterState| voter_state.rank() >= Some(*rank);
             self.deciding.iter().all(|ring| {
                 let voters = ring
                     .iter()
-                    .filter(|node| has_valid_standing(votes, **node, reaches));
+                    .filter(|node| has_valid_voter_state(votes, **node, reaches));
                 voters.count() * 2 >= ring.len()
             })
         };
-        let ranks = votes.iter().filter_map(|vote| vote.standing.rank());
+        let ranks = votes.iter().filter_map(|vote| vote.voter_state.rank());
         let lowest = ranks.filter(meet_every_majority).max();
 
         // Among vacant slots, the horizon prefers the one with the highest floor.
-        let heard = votes.iter().filter(|vote| vote.standing.rank() >= lowest);
+        let heard = votes
+            .iter()
+            .filter(|vote| vote.voter_state.rank() >= lowest);
         let slots = heard.map(|vote| &vote.slot);
         slots.max_by_key(|slot| (slot.accepted, slot.register.horizon))
     }
@@ -136,7 +138,7 @@ impl Owners {
     fn is_quorum_of(&self, votes: &[Vote], counts: impl Fn(&Vote) -> bool) -> bool {
         let has_answered = |node| votes.iter().any(|vote| vote.node == node && counts(vote));
         self.suffice(has_answered, |node| {
-            has_answered(node) && has_valid_standing(votes, node, Standing::counts)
+            has_answered(node) && has_valid_voter_state(votes, node, VoterState::counts)
         })
     }
 
@@ -160,12 +162,12 @@ impl Owners {
 
 /// Returns whether `node` has voted with a standing that satisfies `is`, and no other vote knows a
 /// later generation of it.
-fn has_valid_standing(votes: &[Vote], node: NodeId, is: impl Fn(&Standing) -> bool) -> bool {
+fn has_valid_voter_state(votes: &[Vote], node: NodeId, is: impl Fn(&VoterState) -> bool) -> bool {
     let own = votes.iter().find(|vote| vote.node == node);
-    own.is_some_and(|Vote { standing, .. }| {
+    own.is_some_and(|Vote { voter_state, .. }| {
         let knows_later =
-            |other: &Vote| other.standing.generation(node) > standing.generation(node);
+            |other: &Vote| other.voter_state.generation(node) > voter_state.generation(node);
         let has_forgotten = votes.iter().any(knows_later) && !planted::is("generation-ignored");
-        (is(standing) && !has_forgotten) || planted::is("learner-counted")
+        (is(voter_state) && !has_forgotten) || planted::is("learner-counted")
     })
 }

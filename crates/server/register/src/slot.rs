@@ -91,7 +91,8 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// The slot of a key without a record, in a partition with this [floor](crate::Standing::floor).
+    /// The slot of a key without a record, in a partition with this
+    /// [floor](crate::VoterState::floor).
     pub fn vacant(floor: u64) -> Self {
         Self {
             promised: floor,

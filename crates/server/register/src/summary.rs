@@ -11,7 +11,7 @@ use dynamokv_storage::{Keyspace, keyspace_in};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::message::{PAGE_ITEMS, PAGE_KEY_BYTES};
-use crate::{Listed, Standing};
+use crate::{Listed, VoterState};
 
 /// The digest of a partition, and a page of its registers that are due.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -140,11 +140,11 @@ impl Summary {
     }
 
     /// See [`Acceptor::outline`](crate::Acceptor::outline).
-    pub(crate) fn outline(&self, standing: &Standing, due_ms: Option<(u64, u64)>) -> Outline {
-        let generations = standing.generations.iter();
+    pub(crate) fn outline(&self, voter_state: &VoterState, due_ms: Option<(u64, u64)>) -> Outline {
+        let generations = voter_state.generations.iter();
         let numbers = generations.flat_map(|(node, generation)| [*node, *generation]);
         let mut outline = Outline {
-            digest: numbers.fold(mix(self.digest, standing.floor), mix),
+            digest: numbers.fold(mix(self.digest, voter_state.floor), mix),
             ..Outline::default()
         };
 

@@ -173,9 +173,9 @@ async fn carry_out(
             registers.coordinator.pace().step(0, PAGE_WORK_BYTES).await;
 
             registers.cluster.check_source_of_votes(&fence)?;
-            for standing in &survey.standings {
-                admit(PartitionId(standing.partition))?;
-                lost_votes::admit(registers, PartitionId(standing.partition))?;
+            for voter_state in &survey.voter_states {
+                admit(PartitionId(voter_state.partition))?;
+                lost_votes::admit(registers, PartitionId(voter_state.partition))?;
             }
             Ok(acceptor.survey(ring().as_ref(), survey)?)
         }

@@ -41,7 +41,7 @@ pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
                 worker.note(enlist(registers).err().unwrap_or(error));
             }
         }
-        gossip_standing(registers);
+        gossip_voter_state(registers);
         worker.rest(registers.config.gossip_interval()).await;
     }
 }
@@ -69,7 +69,7 @@ fn enlist(registers: &Registers) -> Result<(), ReplicaError> {
 
 /// Gossips whether this node is a learner in any partition that it owns. An unproven voter, which
 /// has only restarted, is not. O(own partitions).
-pub(crate) fn gossip_standing(registers: &Registers) {
+pub(crate) fn gossip_voter_state(registers: &Registers) {
     let view = registers.cluster.view();
     let own = registers.cluster.own_partitions.under(&view);
     let mut owned = own

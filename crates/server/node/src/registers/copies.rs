@@ -76,7 +76,7 @@ impl Copies {
         };
 
         let mut request = Kept {
-            partitions: survey.standings.iter().map(|it| it.partition).collect(),
+            partitions: survey.voter_states.iter().map(|it| it.partition).collect(),
             after: self.after.take(),
             until: Some(last.clone()),
         };

@@ -4,7 +4,7 @@
 //! whether its owner votes, so a catch-up takes it only between two pages that show that.
 
 use dynamokv_coordinator::ReplicaError;
-use dynamokv_register::{Outline, Standing};
+use dynamokv_register::{Outline, VoterState};
 use dynamokv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -52,7 +52,7 @@ pub(super) async fn differing(
     group: &[PartitionId],
 ) -> Result<Vec<PartitionId>, ReplicaError> {
     // A learner lacks most registers, or all.
-    if !survey.standings.iter().any(|own| own.is_voter) {
+    if !survey.voter_states.iter().any(|own| own.is_voter) {
         return Ok(group.to_vec());
     }
 
@@ -98,8 +98,8 @@ pub(super) async fn compare(
 /// Returns whether each owner of the first page has lost nothing of a partition by the second.
 fn have_same_votes(before: &Page, after: &Page, id: PartitionId) -> bool {
     before.owners.iter().all(|(node, _)| {
-        let vote = |it: &Standing| (it.is_voter, it.unproven_floor, it.generation(*node));
-        let vote_in = |page: &Page| page.standing(*node, id).map(vote);
+        let vote = |it: &VoterState| (it.is_voter, it.unproven_floor, it.generation(*node));
+        let vote_in = |page: &Page| page.voter_state(*node, id).map(vote);
         vote_in(before).is_some() && vote_in(before) == vote_in(after)
     })
 }

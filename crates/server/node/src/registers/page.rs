@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dynamokv_register::{Listed, Owners, Response, Slot, Standing, Vote};
+use dynamokv_register::{Listed, Owners, Response, Slot, Vote, VoterState};
 use dynamokv_ring::{NodeId, PartitionId};
 
 use crate::base::merged_page::MergedPage;
@@ -14,7 +14,7 @@ pub(super) type Slots = Vec<(NodeId, Listed)>;
 /// One page of a [survey](super::survey).
 pub(super) struct Page {
     /// The owners that are compared, each with its standings in ascending partitions.
-    pub(super) owners: Vec<(NodeId, Vec<Standing>)>,
+    pub(super) owners: Vec<(NodeId, Vec<VoterState>)>,
     pub(super) keys: BTreeMap<Bytes, Slots>,
     /// The next page begins after this key; `None` at the end.
     pub(super) next: Option<Bytes>,
@@ -36,7 +36,7 @@ impl Page {
                     slots.or_default().push((node, listed));
                 }
             }
-            owners.push((node, response.standings));
+            owners.push((node, response.voter_states));
         }
 
         Self {
@@ -58,8 +58,8 @@ impl Page {
         partition: PartitionId,
         owners: &Owners,
     ) -> Option<Slot> {
-        let vote = |(owner, _): &(NodeId, Vec<Standing>)| {
-            let mut vote = vote_of(*owner, self.standing(*owner, partition)?);
+        let vote = |(owner, _): &(NodeId, Vec<VoterState>)| {
+            let mut vote = vote_of(*owner, self.voter_state(*owner, partition)?);
             vote.slot = ballots_at(*owner, slots);
             Some(vote)
         };
@@ -67,10 +67,10 @@ impl Page {
         owners.settled(&votes).cloned()
     }
 
-    pub(super) fn standing(&self, node: NodeId, partition: PartitionId) -> Option<&Standing> {
-        let (_, standings) = self.owners.iter().find(|(owner, _)| *owner == node)?;
-        let at = standings.binary_search_by_key(&partition.0, |it| it.partition);
-        standings.get(at.ok()?)
+    pub(super) fn voter_state(&self, node: NodeId, partition: PartitionId) -> Option<&VoterState> {
+        let (_, voter_states) = self.owners.iter().find(|(owner, _)| *owner == node)?;
+        let at = voter_states.binary_search_by_key(&partition.0, |it| it.partition);
+        voter_states.get(at.ok()?)
     }
 }
 
@@ -85,10 +85,10 @@ pub(super) fn ballots_at(node: NodeId, slots: &Slots) -> Slot {
 }
 
 /// Returns the vote of an owner that has only told its standing.
-pub(super) fn vote_of(node: NodeId, standing: &Standing) -> Vote {
+pub(super) fn vote_of(node: NodeId, voter_state: &VoterState) -> Vote {
     Vote {
         node,
-        standing: standing.clone(),
+        voter_state: voter_state.clone(),
         slot: Slot::default(),
     }
 }

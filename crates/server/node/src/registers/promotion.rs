@@ -54,7 +54,7 @@ pub(super) async fn run(
     let mut survey = Survey::new(registers, view, group)
         .await?
         .with_quorum(quorum);
-    let generations = survey.standings.iter().map(|own| own.generation(me));
+    let generations = survey.voter_states.iter().map(|own| own.generation(me));
     let generations: Vec<u64> = generations.collect();
     let differing = digests::differing(&mut survey, group).await?;
     if !differing.is_empty() {

@@ -145,15 +145,15 @@ impl Tally {
     /// Adds the response of an owner. Returns how replies and errors show it.
     fn add(&mut self, node: NodeId, mut response: Response) -> AnswerKind {
         self.is_outbid |= response.is_outbid;
-        let Some(standing) = response.standings.pop().filter(|_| !response.is_outbid) else {
+        let Some(voter_state) = response.voter_states.pop().filter(|_| !response.is_outbid) else {
             return AnswerKind::Failed(OUTBID.to_owned());
         };
 
         // The vote of a learner is kept too, since all owners together are a quorum.
-        let counts = standing.counts() || self.may_trust && standing.is_voter;
+        let counts = voter_state.counts() || self.may_trust && voter_state.is_voter;
         self.votes.push(Vote {
             node,
-            standing,
+            voter_state,
             slot: response.slot,
         });
 

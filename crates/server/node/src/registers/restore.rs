@@ -75,7 +75,7 @@ pub(crate) fn floor(
 ) -> Result<u64, StorageError> {
     let mut floor = registers.ballots.next();
     for id in partitions {
-        floor = floor.max(registers.acceptor.standing(*id)?.floor);
+        floor = floor.max(registers.acceptor.voter_state(*id)?.floor);
     }
     Ok(floor)
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Error, ReplicaError, View};
-use dynamokv_register::{Action, Response, Standing, Vote};
+use dynamokv_register::{Action, Response, Vote, VoterState};
 use dynamokv_ring::{NodeId, PartitionId, TokenRange};
 use dynamokv_storage::ObjectKey;
 use futures_util::future::join_all;
@@ -125,7 +125,7 @@ impl Reserve {
 pub(super) struct Survey<'a> {
     pub(super) electorate: Electorate<'a>,
     /// What this node knows of the partitions. Each page tells it to the other owners.
-    pub(super) standings: Vec<Standing>,
+    pub(super) voter_states: Vec<VoterState>,
     quorum: Quorum,
 }
 
@@ -135,10 +135,10 @@ impl<'a> Survey<'a> {
         view: &Arc<View>,
         group: &[PartitionId],
     ) -> Result<Self, ReplicaError> {
-        let standings = group.iter().map(|id| registers.acceptor.standing(*id));
+        let voter_states = group.iter().map(|id| registers.acceptor.voter_state(*id));
         let survey = Self {
             electorate: Electorate::new(registers, Arc::clone(view), group[0]),
-            standings: standings.collect::<Result<_, _>>()?,
+            voter_states: voter_states.collect::<Result<_, _>>()?,
             quorum: Quorum::OfVoters,
         };
 
@@ -151,7 +151,7 @@ impl<'a> Survey<'a> {
     pub(super) async fn await_own_sync(&self) -> Result<(), ReplicaError> {
         let registers = self.electorate.registers;
         let mut written = None;
-        for own in &self.standings {
+        for own in &self.voter_states {
             written = written.max(registers.acceptor.last_write(PartitionId(own.partition))?);
         }
 
@@ -177,14 +177,14 @@ impl<'a> Survey<'a> {
         let mut responses: Vec<_> = asked.into_iter().flatten().collect();
 
         for (_, response) in &responses {
-            for (own, theirs) in self.standings.iter_mut().zip(&response.standings) {
+            for (own, theirs) in self.voter_states.iter_mut().zip(&response.voter_states) {
                 own.merge(me, theirs);
             }
         }
 
         // This node comes last. Once it has the others' floors, no forgotten value can arrive.
         responses.push(self.ask(me, &after).await?);
-        if !(0..self.standings.len()).all(|index| self.is_quorum(&responses, index)) {
+        if !(0..self.voter_states.len()).all(|index| self.is_quorum(&responses, index)) {
             let mut silent = self.electorate.owners.nodes();
             silent.retain(|owner| responses.iter().all(|(node, _)| node != owner));
             let silent = self.electorate.registers.cluster.names(silent);
@@ -194,7 +194,10 @@ impl<'a> Survey<'a> {
         }
 
         let Electorate { view, owners, .. } = &self.electorate;
-        let first = self.standings.first().map(|own| PartitionId(own.partition));
+        let first = self
+            .voter_states
+            .first()
+            .map(|own| PartitionId(own.partition));
         let is_old = |node| first.is_some_and(|id| view.current.owns(node, id));
         if !owners.filling.is_empty() && is_old(me) {
             responses.retain(|(node, _)| is_old(*node));
@@ -267,7 +270,7 @@ impl<'a> Survey<'a> {
         after: &Option<Bytes>,
     ) -> Result<(NodeId, Response), ReplicaError> {
         let survey = dynamokv_register::Survey {
-            standings: self.standings.clone(),
+            voter_states: self.voter_states.clone(),
             after: after.clone(),
         };
         let request = self.electorate.request(Action::Survey(survey));
@@ -279,7 +282,7 @@ impl<'a> Survey<'a> {
 
     fn is_quorum(&self, responses: &[(NodeId, Response)], index: usize) -> bool {
         let vote = |(node, response): &(NodeId, Response)| {
-            Some(vote_of(*node, response.standings.get(index)?))
+            Some(vote_of(*node, response.voter_states.get(index)?))
         };
         let votes: Vec<Vote> = responses.iter().filter_map(vote).collect();
 

@@ -209,13 +209,13 @@ async fn repair(
         // the owners would go on to list all their registers long after the load has ended.
         let ids = Vec::from_iter(
             survey
-                .standings
+                .voter_states
                 .iter()
                 .map(|own| PartitionId(own.partition)),
         );
         let unequal = digests::compare(electorate, &page, &ids).await?;
         survey
-            .standings
+            .voter_states
             .retain(|own| unequal.contains(&PartitionId(own.partition)));
         if unequal.is_empty() {
             return Ok(());

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 use dynamokv_coordinator::{Fence, View};
-use dynamokv_register::{Response, Slot, Standing};
+use dynamokv_register::{Response, Slot, VoterState};
 use dynamokv_ring::{PartitionId, Placement};
 use dynamokv_storage::{Error as StorageError, ObjectKey};
 use prost::Message;
@@ -47,7 +47,7 @@ pub(crate) struct Walk<'a> {
     fence: Fence,
     readers_epoch: Option<u64>,
     /// Of each partition, before the first page.
-    standings: BTreeMap<PartitionId, Standing>,
+    voter_states: BTreeMap<PartitionId, VoterState>,
 }
 
 impl<'a> Walk<'a> {
@@ -59,9 +59,9 @@ impl<'a> Walk<'a> {
         fence: Fence,
         readers_epoch: Option<u64>,
     ) -> Result<Self, StorageError> {
-        let mut standings = BTreeMap::new();
+        let mut voter_states = BTreeMap::new();
         for id in partitions {
-            standings.insert(*id, registers.acceptor.standing(*id)?);
+            voter_states.insert(*id, registers.acceptor.voter_state(*id)?);
         }
 
         Ok(Self {
@@ -69,7 +69,7 @@ impl<'a> Walk<'a> {
             ring,
             fence,
             readers_epoch,
-            standings,
+            voter_states,
         })
     }
 
@@ -81,7 +81,7 @@ impl<'a> Walk<'a> {
         for (key, slot) in slots {
             let id = self.ring.partition_of(key.token());
             if partition.replace(id) != Some(id) {
-                vote.standings = Vec::from_iter(self.unchanged_standing(id)?);
+                vote.voter_states = Vec::from_iter(self.unchanged_voter_state(id)?);
             }
             vote.slot = slot;
 
@@ -104,13 +104,13 @@ impl<'a> Walk<'a> {
 
     /// Returns the standing of a partition that was just read, if it is still the same and all
     /// writes of the partition are synced.
-    fn unchanged_standing(&self, id: PartitionId) -> Result<Option<Standing>, StorageError> {
+    fn unchanged_voter_state(&self, id: PartitionId) -> Result<Option<VoterState>, StorageError> {
         let Registers { acceptor, .. } = self.registers;
-        let standing = acceptor.standing(id)?;
+        let voter_state = acceptor.voter_state(id)?;
         let written = acceptor.last_write(id)?;
 
         let is_synced = written.is_none_or(|seq| self.registers.store.is_synced(seq));
-        let is_same = self.standings.get(&id) == Some(&standing);
-        Ok((is_same && is_synced).then_some(standing))
+        let is_same = self.voter_states.get(&id) == Some(&voter_state);
+        Ok((is_same && is_synced).then_some(voter_state))
     }
 }

@@ -1,7 +1,7 @@
 //! The conditions under which a learner copies a register, each against its planted bug.
 
 use dynamokv::coordinator::Error;
-use dynamokv::register::{Acceptor, ExpectedCopy, Owners, Register, Slot, Standing, Vote};
+use dynamokv::register::{Acceptor, ExpectedCopy, Owners, Register, Slot, Vote, VoterState};
 use dynamokv::ring::{NodeId, PartitionRing};
 use dynamokv::storage::ObjectKey;
 use dynamokv::storage::planted;
@@ -68,21 +68,23 @@ fn only_the_chosen_value_is_settled() -> bool {
         among(promisers).for_each(|owner| assert!(slots[owner].prepare(20)));
         among(second).for_each(|owner| slots[owner] = accepted(20));
 
-        let proven = Standing {
+        let proven = VoterState {
             is_voter: true,
-            ..Standing::default()
+            ..VoterState::default()
         };
-        let mut standings = [(); 3].map(|()| proven.clone());
+        let mut voter_states = [(); 3].map(|()| proven.clone());
         let loser = loss as usize % 3;
         match loss / 3 {
-            0 => (slots[loser], standings[loser].is_voter) = (Slot::default(), false),
-            1 => (slots[loser], standings[loser].unproven_floor) = (older[loser].clone(), Some(0)),
+            0 => (slots[loser], voter_states[loser].is_voter) = (Slot::default(), false),
+            1 => {
+                (slots[loser], voter_states[loser].unproven_floor) = (older[loser].clone(), Some(0))
+            }
             _ => {}
         }
 
         let vote = |owner: usize| Vote {
             node: NodeId(owner as u64),
-            standing: standings[owner].clone(),
+            voter_state: voter_states[owner].clone(),
             slot: slots[owner].clone(),
         };
         let votes = Vec::from_iter(among(answering).map(vote));
@@ -117,9 +119,9 @@ fn the_value_of_the_last_owner_that_is_not_removed_is_settled() {
         };
         let vote = Vote {
             node: NodeId(holder),
-            standing: Standing {
+            voter_state: VoterState {
                 is_voter: true,
-                ..Standing::default()
+                ..VoterState::default()
             },
             slot: accepted(10),
         };

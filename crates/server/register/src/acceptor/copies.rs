@@ -87,5 +87,5 @@ impl Acceptor {
 }
 
 fn is_learner(partition: &super::Partition) -> bool {
-    !partition.saved.standing.is_voter || planted::is("voter-copies")
+    !partition.saved.voter_state.is_voter || planted::is("voter-copies")
 }

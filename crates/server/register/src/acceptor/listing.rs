@@ -101,7 +101,7 @@ impl Acceptor {
             self.summarize(partition, ring.range_of(id))?;
 
             let summary = partition.summary.as_ref();
-            Ok(summary.map(|summary| summary.outline(&partition.saved.standing, due_ms)))
+            Ok(summary.map(|summary| summary.outline(&partition.saved.voter_state, due_ms)))
         })
     }
 

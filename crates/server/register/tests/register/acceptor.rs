@@ -42,7 +42,7 @@ fn accept(acceptor: &Acceptor, ballot: u64) -> usize {
 }
 
 fn votes(acceptor: &Acceptor) -> bool {
-    acceptor.standing(ALL).unwrap().is_voter
+    acceptor.voter_state(ALL).unwrap().is_voter
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn a_learner_whose_later_generation_is_known_is_not_enlisted() {
     let (_, original, ring) = voter();
     original.raise_generation(ALL).unwrap();
     let survey = Survey {
-        standings: vec![original.standing(ALL).unwrap()],
+        voter_states: vec![original.voter_state(ALL).unwrap()],
         after: None,
     };
 

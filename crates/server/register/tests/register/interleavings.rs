@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 
-use dynamokv_register::{Owners, Register, Slot, Standing, Vote};
+use dynamokv_register::{Owners, Register, Slot, Vote, VoterState};
 use dynamokv_ring::NodeId;
 use foldhash::quality::FixedState;
 
@@ -47,9 +47,9 @@ impl World {
     fn new(ballots: [u64; 2]) -> Self {
         let owner = |node| Vote {
             node: NodeId(node),
-            standing: Standing {
+            voter_state: VoterState {
                 is_voter: true,
-                ..Standing::default()
+                ..VoterState::default()
             },
             slot: Slot::default(),
         };
@@ -109,20 +109,20 @@ impl World {
     }
 
     fn lose_and_catch_up(mut self, catch_up: CatchUp) -> Option<Self> {
-        let mut standing = Standing::default();
+        let mut voter_state = VoterState::default();
         if catch_up != CatchUp::WithoutGeneration {
-            standing.generations.insert(LOSER.0, 1);
+            voter_state.generations.insert(LOSER.0, 1);
         }
         if catch_up == CatchUp::AfterOldCopy {
-            standing.is_voter = true;
-            standing.unproven_floor = Some(0);
+            voter_state.is_voter = true;
+            voter_state.unproven_floor = Some(0);
         }
         let owner = self.owners.get_mut(self.steps)?;
         if owner.node == LOSER {
-            owner.standing = standing;
+            owner.voter_state = voter_state;
             owner.slot = Slot::default();
         } else {
-            owner.standing.merge(owner.node, &standing);
+            owner.voter_state.merge(owner.node, &voter_state);
             self.surveyed = self.surveyed.max(owner.slot.promised);
         }
         self.steps += 1;
@@ -140,9 +140,9 @@ impl World {
     }
 
     fn promote(&mut self) {
-        let standing = &mut self.owners[0].standing;
-        standing.is_voter = true;
-        standing.unproven_floor = None;
+        let voter_state = &mut self.owners[0].voter_state;
+        voter_state.is_voter = true;
+        voter_state.unproven_floor = None;
     }
 
     /// The number of different writes that were chosen.

@@ -1,6 +1,6 @@
 //! Which owners are heard after starts.
 
-use dynamokv_register::{Owners, Slot, Standing, Vote};
+use dynamokv_register::{Owners, Slot, Vote, VoterState};
 use dynamokv_ring::NodeId;
 
 fn owners() -> Owners {
@@ -14,10 +14,10 @@ fn owners() -> Owners {
 fn votes(floors: &[Option<u64>]) -> Vec<Vote> {
     let vote = |(node, floor): (u64, &Option<u64>)| Vote {
         node: NodeId(node),
-        standing: Standing {
+        voter_state: VoterState {
             is_voter: true,
             unproven_floor: *floor,
-            ..Standing::default()
+            ..VoterState::default()
         },
         slot: Slot {
             accepted: if node == 0 { 10 } else { 0 },

@@ -19,9 +19,9 @@ use dynamokv_ring::NodeId;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::message::{FetchCatalog, Standing};
+use super::message::{FetchCatalog, VoterState};
 use super::quorum::{Answers, Members};
-use super::{Ballot, Catalog, Proposer, reachable, standing};
+use super::{Ballot, Catalog, Proposer, reachable, voter_state};
 use crate::base::Base;
 use crate::base::question::Question;
 use crate::base::workers::{Ended, Worker};
@@ -44,7 +44,7 @@ struct OpenBallot {
 
 /// The state of a node when it sent the first page of a fetch.
 struct Source {
-    standing: Standing,
+    voter_state: VoterState,
     /// The digest of all its records.
     digest: u64,
 }
@@ -96,7 +96,7 @@ pub(crate) async fn catch_up(base: &Base, catalog: &Catalog) -> bool {
     let (own, demotions) = {
         let state = catalog.state.lock();
         (
-            standing(base, cluster.fence(), state.flags()),
+            voter_state(base, cluster.fence(), state.flags()),
             state.demotions,
         )
     };
@@ -104,14 +104,14 @@ pub(crate) async fn catch_up(base: &Base, catalog: &Catalog) -> bool {
     let others = reachable(base).into_iter().filter(|node| *node != base.me);
     let fetches = others.map(|node| async move {
         let source = fetch(base, catalog, node).await.ok()?;
-        Some((node, source.standing))
+        Some((node, source.voter_state))
     });
     let mut answers: Answers = join_all(fetches).await.into_iter().flatten().collect();
 
     // Only members that know this node's present generation count. Their later answers reveal it to
     // proposers, which then discard the votes that this node cast before its restart. Otherwise a
     // vote that this node has lost could still complete a majority.
-    let generation = |standing: &Standing| standing.generations.get(&base.me.0).copied();
+    let generation = |voter_state: &VoterState| voter_state.generations.get(&base.me.0).copied();
     answers.retain(|_, theirs| generation(theirs) == generation(&own));
     answers.insert(base.me, own);
 
@@ -164,16 +164,16 @@ async fn fetch(base: &Base, catalog: &Catalog, from: NodeId) -> Result<Source, R
 
         // A node that restarts between two pages may have lost records of the later ones.
         let source = first.take().unwrap_or(Source {
-            standing: page.standing.clone(),
+            voter_state: page.voter_state.clone(),
             digest: page.digest,
         });
-        let generation = |standing: &Standing| standing.generations.get(&from.0).copied();
-        if generation(&source.standing) != generation(&page.standing) {
+        let generation = |voter_state: &VoterState| voter_state.generations.get(&from.0).copied();
+        if generation(&source.voter_state) != generation(&page.voter_state) {
             return Err(ReplicaError::Failed(format!("{from} has started again")));
         }
 
         let Some(further) = page.next.filter(|further| *further > next) else {
-            if source.standing.has_copy {
+            if source.voter_state.has_copy {
                 catalog.promote(None);
             }
             return Ok(source);

@@ -2,7 +2,7 @@
 
 use dynamokv_testkit::golden::check_fields;
 
-use super::message::{Fetch, Response, Standing};
+use super::message::{Fetch, Response, VoterState};
 use super::record::{Ballot, CatalogRecord, Entry};
 
 #[test]
@@ -19,7 +19,7 @@ fn the_fields_in_message_are_stable() {
            21 0100000000000000     = digest: 1"#,
     );
 
-    check_fields::<Standing>(
+    check_fields::<VoterState>(
         "08 01                       = counts: true
          10 01                       = is_voter: true
          18 01                       = has_copy: true

@@ -31,7 +31,7 @@ pub(crate) struct Fetch {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Response {
     #[prost(message, required, tag = "1")]
-    pub(super) standing: Standing,
+    pub(super) voter_state: VoterState,
     #[prost(message, repeated, tag = "2")]
     pub(super) records: Vec<CatalogRecord>,
     /// The first bucket of the next page.
@@ -44,7 +44,7 @@ pub(crate) struct Response {
 
 /// The state of the member that answers, which decides whether its answer is a vote.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct Standing {
+pub(super) struct VoterState {
     /// Whether the member is out of quarantine, and the request has passed its fence: the requester
     /// knows of every ring in which it needs a majority.
     #[prost(bool, tag = "1")]

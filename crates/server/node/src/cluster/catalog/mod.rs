@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::message::{Fetch, Response, Standing};
+use self::message::{Fetch, Response, VoterState};
 pub(crate) use self::message::{FetchCatalog, MergeCatalog};
 pub(crate) use self::proposer::{Next, Proposer};
 pub(crate) use self::record::{Ballot, CatalogRecord, Entry};
@@ -246,7 +246,7 @@ impl Catalog {
             // The standing is read after the merge. If a node has caught up from this one before
             // the merge, and so lacks this vote, the standing shows the membership change or the
             // restart for which it did. The proposer then counts no outdated majority.
-            standing: standing(base, fence, flags),
+            voter_state: voter_state(base, fence, flags),
             records: merged.into_iter().collect(),
             ..Response::default()
         })
@@ -255,12 +255,12 @@ impl Catalog {
     /// Answers with a page of the records that the sender may lack.
     pub(crate) fn answer_fetch(&self, base: &Base, fence: Fence, fetch: &Fetch) -> Response {
         let state = self.state.lock();
-        let mut standing = standing(base, fence, state.flags());
-        standing.counts &= base.cluster.check_source_of_votes(&fence).is_ok();
+        let mut voter_state = voter_state(base, fence, state.flags());
+        voter_state.counts &= base.cluster.check_source_of_votes(&fence).is_ok();
         let page = state.table.page(fetch);
         let digest = state.table.digest();
         Response {
-            standing,
+            voter_state,
             records: page.records,
             next: page.next,
             digest,
@@ -387,7 +387,7 @@ impl Catalog {
 }
 
 /// Returns this node's standing towards a request that carries `fence`.
-fn standing(base: &Base, fence: Fence, flags: Flags) -> Standing {
+fn voter_state(base: &Base, fence: Fence, flags: Flags) -> VoterState {
     let view = base.cluster.view();
     let generations = base.cluster.gossip().with(|gossip| {
         let remembered = gossip
@@ -397,7 +397,7 @@ fn standing(base: &Base, fence: Fence, flags: Flags) -> Standing {
         remembered.chain(met).collect()
     });
 
-    Standing {
+    VoterState {
         counts: view.fence.admit(&fence, view.required).is_ok() && !base.cluster.is_quarantined(),
         is_voter: flags.is_voter,
         has_copy: flags.has_copy,

@@ -302,7 +302,9 @@ impl<'a> Proposer<'a> {
 
         while let Some((node, answered)) = calls.next().await {
             let Ok(Ok(Response {
-                standing, records, ..
+                voter_state,
+                records,
+                ..
             })) = answered
             else {
                 continue;
@@ -321,7 +323,7 @@ impl<'a> Proposer<'a> {
 
             // Count the answer.
             sent.reached.insert(node);
-            sent.answers.insert(node, standing);
+            sent.answers.insert(node, voter_state);
             self.note_waiting(sent.members.without(|node| votes(&sent.answers, node)));
             if ends_at_quorum && sent.members.is_quorum(&sent.answers) {
                 break;
@@ -350,7 +352,7 @@ impl<'a> Proposer<'a> {
             match MergeCatalog(record.clone()).ask(base, to, timeout).await {
                 // An empty response means that the member does not know of the catalog yet.
                 // Gossip is about to tell it.
-                Ok(Response { standing, .. }) if standing.generations.is_empty() => {
+                Ok(Response { voter_state, .. }) if voter_state.generations.is_empty() => {
                     sleep(ASK_AGAIN).await
                 }
                 answered => return answered,

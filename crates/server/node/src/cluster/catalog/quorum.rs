@@ -17,9 +17,9 @@ use dynamokv_coordinator::View;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted;
 
-use super::message::Standing;
+use super::message::VoterState;
 
-pub(super) type Answers = BTreeMap<NodeId, Standing>;
+pub(super) type Answers = BTreeMap<NodeId, VoterState>;
 
 /// The members of the current ring, and of the next one during a change.
 pub(super) struct Members {
@@ -103,7 +103,7 @@ pub(super) fn votes(answers: &Answers, node: NodeId) -> bool {
 /// Returns whether a node has given a valid answer. It is void if another answer shows that the
 /// node has restarted since: the node may have lost its vote with its disk.
 fn counts(answers: &Answers, node: NodeId) -> bool {
-    let generation = |standing: &Standing| standing.generations.get(&node.0).copied();
+    let generation = |voter_state: &VoterState| voter_state.generations.get(&node.0).copied();
     let latest = answers.values().filter_map(generation).max();
     answers
         .get(&node)
@@ -126,13 +126,13 @@ mod tests {
 
     fn answers(voters: &[u64], learners: &[u64]) -> Answers {
         let answer = |node: &u64| {
-            let standing = Standing {
+            let voter_state = VoterState {
                 counts: true,
                 is_voter: voters.contains(node),
                 has_copy: true,
                 generations: [(*node, 1)].into(),
             };
-            (NodeId(*node), standing)
+            (NodeId(*node), voter_state)
         };
         voters.iter().chain(learners).map(answer).collect()
     }

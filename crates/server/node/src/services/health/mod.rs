@@ -97,7 +97,7 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
     loop {
         check(health);
         health.problems.log();
-        catch_up::gossip_standing(&health.registers);
+        catch_up::gossip_voter_state(&health.registers);
 
         let own = own_kinds(&health.problems.all());
         // The default quorums may need the very member that is to be replaced.

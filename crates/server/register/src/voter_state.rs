@@ -13,7 +13,7 @@ use prost::Message;
 
 /// The state of one owner in one partition. Each vote carries it.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
-pub struct Standing {
+pub struct VoterState {
     /// The number of the partition.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
@@ -33,7 +33,7 @@ pub struct Standing {
     pub unproven_floor: Option<u64>,
 }
 
-impl Standing {
+impl VoterState {
     /// Returns whether the votes of this owner count towards a majority.
     pub fn counts(&self) -> bool {
         self.is_voter && self.unproven_floor.is_none()
