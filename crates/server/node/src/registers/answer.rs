@@ -16,7 +16,7 @@ use dynamokv_ring::PartitionId;
 use dynamokv_storage::{ObjectKey, Usage, WriteSeq, planted};
 use prost::Message;
 
-use super::electorate::epoch;
+use super::acceptors::epoch;
 use super::fast_path::Phase;
 use super::message::{Digests, Entries, Question, Subject};
 use super::{Registers, ahead, fast_path, forward, lost_votes, salvage};

@@ -12,7 +12,7 @@ use dynamokv_ring::PartitionId;
 use dynamokv_storage::Claim;
 use tokio::time::Instant;
 
-use super::electorate::sorted_owners;
+use super::acceptors::sorted_owners;
 use super::survey::{Quorum, Reserve, for_each_group, groups};
 use super::{Registers, founding, has_registers, lost_votes, promotion, salvage};
 use crate::base::workers::{Ended, Worker};

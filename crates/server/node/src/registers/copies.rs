@@ -15,8 +15,8 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::{ObjectKey, Usage};
 use prost::Message;
 
+use super::acceptors::{Acceptors, epoch};
 use super::answer::{self, admit_vote};
-use super::electorate::{Electorate, epoch};
 use super::message::{Kept, KeptCopy};
 use super::page::Slots;
 use super::salvage;
@@ -64,11 +64,11 @@ impl Copies {
         survey: &Survey<'_>,
         reserve: Reserve,
     ) -> Result<Vec<Bytes>, ReplicaError> {
-        let electorate = &survey.electorate;
-        let registers = electorate.registers;
+        let acceptors = &survey.acceptors;
+        let registers = acceptors.registers;
 
         // The nearest of the owners that have the most.
-        let holders = electorate.live().into_iter().rev();
+        let holders = acceptors.live().into_iter().rev();
         let holders = holders.filter(|node| *node != registers.me);
         let source = holders.max_by_key(|node| self.holders.get(node));
         let (Some(source), Some(last)) = (source, self.wanted.keys().next_back()) else {
@@ -81,7 +81,7 @@ impl Copies {
             until: Some(last.clone()),
         };
         while request.after < request.until {
-            let page = match salvage::ask(electorate, source, &request).await {
+            let page = match salvage::ask(acceptors, source, &request).await {
                 Err(error) if error == answer::unknown() => break,
                 page => page?,
             };
@@ -89,7 +89,7 @@ impl Copies {
             let bytes = page.encoded_len();
 
             registers.admit_copy().await?;
-            let stored = async { self.store(electorate, page.copies, reserve) };
+            let stored = async { self.store(acceptors, page.copies, reserve) };
             registers.blocking.run_as(Duty::Background, stored).await?;
             registers.coordinator.pace().step(keys, bytes).await;
 
@@ -102,13 +102,13 @@ impl Copies {
 
     fn store(
         &mut self,
-        electorate: &Electorate<'_>,
+        acceptors: &Acceptors<'_>,
         copies: Vec<KeptCopy>,
         reserve: Reserve,
     ) -> Result<(), ReplicaError> {
-        let Electorate {
+        let Acceptors {
             registers, view, ..
-        } = electorate;
+        } = acceptors;
 
         for KeptCopy { key: encoded, slot } in copies {
             let Some(expected) = self.wanted.get(&encoded).copied() else {

@@ -9,7 +9,7 @@ use dynamokv_ring::{NodeId, PartitionId};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::electorate::Electorate;
+use super::acceptors::Acceptors;
 use super::message::{Compare, Digests, Subject};
 use super::page::Page;
 use super::survey::{Survey, TIMEOUT};
@@ -24,15 +24,15 @@ pub(super) struct OtherDigests(Vec<Option<Digests>>);
 impl OtherDigests {
     /// Asks those of `owners` that are not this node.
     pub(super) async fn fetch(
-        electorate: &Electorate<'_>,
+        acceptors: &Acceptors<'_>,
         owners: impl Iterator<Item = NodeId>,
         ids: &[PartitionId],
     ) -> Self {
-        let others = owners.filter(|node| *node != electorate.registers.me);
+        let others = owners.filter(|node| *node != acceptors.registers.me);
         let ask = |node| async move {
             let partitions = ids.iter().map(|id| id.0).collect();
             let compare = Subject::Compare(Compare { partitions });
-            let answer = electorate.question(node, compare, Instant::now() + TIMEOUT);
+            let answer = acceptors.question(node, compare, Instant::now() + TIMEOUT);
             answer.await.ok()
         };
         Self(join_all(others.map(ask)).await)
@@ -60,7 +60,7 @@ pub(super) async fn differing(
     let mut unequal = group.to_vec();
     for _ in 0..ATTEMPTS {
         if !unequal.is_empty() {
-            unequal = compare(&survey.electorate, &before, &unequal).await?;
+            unequal = compare(&survey.acceptors, &before, &unequal).await?;
         }
     }
     let after = survey.page(None).await?;
@@ -73,18 +73,18 @@ pub(super) async fn differing(
 
 /// Returns the partitions in which an owner of the page has another digest than this node.
 pub(super) async fn compare(
-    electorate: &Electorate<'_>,
+    acceptors: &Acceptors<'_>,
     page: &Page,
     ids: &[PartitionId],
 ) -> Result<Vec<PartitionId>, ReplicaError> {
-    let registers = electorate.registers;
+    let registers = acceptors.registers;
     let owners = page.owners.iter().map(|(node, _)| *node);
-    let theirs = OtherDigests::fetch(electorate, owners, ids).await;
+    let theirs = OtherDigests::fetch(acceptors, owners, ids).await;
 
     let unequal = async {
         let mut unequal = Vec::new();
         for (index, id) in ids.iter().enumerate() {
-            let ring = electorate.view.current.as_ref();
+            let ring = acceptors.view.current.as_ref();
             let own = registers.acceptor.outline(ring, *id, None)?;
             if !own.is_some_and(|own| theirs.all_match(index, &own)) {
                 unequal.push(*id);

@@ -26,8 +26,8 @@ use prost::Message;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Registers;
+use super::acceptors::{Nodes, epoch, order_live};
 use super::answer::{admit_vote, await_sync, vote};
-use super::electorate::{Nodes, epoch, order_live};
 use super::lists::{self, Kind, Place};
 use super::message::Digests;
 use super::requests::{Found, Wanted};

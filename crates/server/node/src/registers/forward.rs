@@ -28,7 +28,7 @@ use futures_util::future::select;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Registers;
-use super::electorate::Electorate;
+use super::acceptors::Acceptors;
 use super::message::{Compare, Digests, Subject, Submit, Submitted};
 use super::queue::{self, Decided, Role};
 use crate::base::relayed::reported;
@@ -202,7 +202,7 @@ async fn pass_on(
 
     let view = registers.cluster.view();
     let partition = view.current.partition_of(key.token());
-    let electorate = Electorate::new(registers, view, partition);
+    let acceptors = Acceptors::new(registers, view, partition);
     let submit = Subject::Submit(Submit {
         key: key.encode(),
         command: command.clone(),
@@ -212,8 +212,8 @@ async fn pass_on(
 
     let answered = tokio::select! {
         biased;
-        answered = electorate.question::<Submitted>(to, submit, deadline) => answered,
-        () = until_skipped(&electorate, to) => return Err(Error::Interrupted),
+        answered = acceptors.question::<Submitted>(to, submit, deadline) => answered,
+        () = until_skipped(&acceptors, to) => return Err(Error::Interrupted),
     };
 
     // Only the kind of these errors matters to `submit`: not applied, or unknown.
@@ -237,28 +237,28 @@ async fn pass_on(
 
 /// Completes when a slow owner is quiet, or has failed a probe. One that only has a long queue
 /// answers pings and passes probes.
-async fn until_skipped(electorate: &Electorate<'_>, node: NodeId) {
-    let registers = electorate.registers;
+async fn until_skipped(acceptors: &Acceptors<'_>, node: NodeId) {
+    let registers = acceptors.registers;
     let asked = Instant::now();
     sleep(Silences::PATIENCE_MIN.min(registers.slow())).await;
 
     let failed_probe = async {
         sleep_until(asked + registers.slow()).await;
-        let owners = electorate.owners.nodes();
+        let owners = acceptors.owners.nodes();
         while !is_skipped(registers, &owners, node) {
             registers.cluster.suspect(node);
             sleep(registers.slow() / 4).await;
         }
     };
-    let quiet = Box::pin(until_quiet(electorate, node, asked));
+    let quiet = Box::pin(until_quiet(acceptors, node, asked));
     select(Box::pin(failed_probe), quiet).await;
     registers.cluster.suspect(node);
 }
 
 /// Completes when an owner has also left a ping unanswered. Leaving one that is only busy with the
 /// command would make two proposers outbid each other.
-async fn until_quiet(electorate: &Electorate<'_>, node: NodeId, mut asked: Instant) {
-    let coordinator = &electorate.registers.coordinator;
+async fn until_quiet(acceptors: &Acceptors<'_>, node: NodeId, mut asked: Instant) {
+    let coordinator = &acceptors.registers.coordinator;
     let silences = coordinator.silences();
 
     while !silences.is_quiet(node) {
@@ -270,7 +270,7 @@ async fn until_quiet(electorate: &Electorate<'_>, node: NodeId, mut asked: Insta
         }
 
         let ping = Subject::Compare(Compare::default());
-        let answer = electorate.question::<Digests>(node, ping, now + PING_TIMEOUT);
+        let answer = acceptors.question::<Digests>(node, ping, now + PING_TIMEOUT);
         select(
             pin!(answer),
             pin!(coordinator.until_quiet(node, Wait::Read, now)),

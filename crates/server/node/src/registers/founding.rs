@@ -19,7 +19,7 @@ use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_ring::{NodeId, PartitionId};
 
-use super::electorate::Electorate;
+use super::acceptors::Acceptors;
 use super::survey::{Quorum, Reserve, for_each_group, groups};
 use super::{Registers, promotion};
 
@@ -54,8 +54,8 @@ pub(crate) async fn run(
     };
     let mut groups = groups(view, view.current.partition_ids().filter(lacks_vote));
     groups.retain(|group| {
-        let electorate = Electorate::new(registers, Arc::clone(view), group[0]);
-        electorate.owners.could_decide(&electorate.live())
+        let acceptors = Acceptors::new(registers, Arc::clone(view), group[0]);
+        acceptors.owners.could_decide(&acceptors.live())
     });
 
     let promote = |group: Vec<PartitionId>| async move {

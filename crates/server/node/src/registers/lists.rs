@@ -23,7 +23,7 @@ use tokio::sync::SetOnce;
 use tokio::time::{Instant, timeout_at};
 
 use super::Registers;
-use super::electorate::Electorate;
+use super::acceptors::Acceptors;
 use super::message::{Digests, Entries, Subject};
 
 /// A list is full at so many entries or bytes.
@@ -174,8 +174,8 @@ async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>
     // The call is given up before its deadline, so that a slow owner does not count as down.
     let now = Instant::now();
     let slow_at = now + registers.slow();
-    let electorate = Electorate::without_owners(&registers, Arc::clone(&list.view));
-    let mut asked = pin!(electorate.question::<Digests>(to, subject, slow_at + PAUSE));
+    let acceptors = Acceptors::without_owners(&registers, Arc::clone(&list.view));
+    let mut asked = pin!(acceptors.question::<Digests>(to, subject, slow_at + PAUSE));
 
     let check_at = slow_at.min(registers.coordinator.first_check(now));
     let mut answered = timeout_at(check_at, &mut asked).await;

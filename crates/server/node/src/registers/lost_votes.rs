@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use parking_lot::RwLock;
 use tokio::time::Instant;
 
-use super::electorate::Electorate;
+use super::acceptors::Acceptors;
 use super::message::{Compare, Subject};
 use super::survey::{TIMEOUT, groups};
 use super::{Registers, answer};
@@ -261,10 +261,10 @@ struct Tally {
 
 /// Asks the other owners of partitions that have the same ones.
 async fn poll(registers: &Registers, view: &Arc<View>, group: &[PartitionId]) -> Vec<Tally> {
-    let electorate = Electorate::new(registers, Arc::clone(view), group[0]);
+    let acceptors = Acceptors::new(registers, Arc::clone(view), group[0]);
     let mut others = view.read_ring().owners_of(group[0]).to_vec();
     others.retain(|node| *node != registers.me);
-    let answers = join_all(others.iter().map(|node| ask(&electorate, *node, group))).await;
+    let answers = join_all(others.iter().map(|node| ask(&acceptors, *node, group))).await;
 
     let tally = |id: &PartitionId| {
         let mut tally = Tally {
@@ -285,14 +285,14 @@ async fn poll(registers: &Registers, view: &Arc<View>, group: &[PartitionId]) ->
 }
 
 /// Returns those of the partitions that a node has lost; `None` if it does not answer.
-async fn ask(electorate: &Electorate<'_>, node: NodeId, group: &[PartitionId]) -> Option<Vec<u32>> {
-    if !electorate.view.live.contains(&node) {
+async fn ask(acceptors: &Acceptors<'_>, node: NodeId, group: &[PartitionId]) -> Option<Vec<u32>> {
+    if !acceptors.view.live.contains(&node) {
         return None;
     }
 
     let partitions = group.iter().map(|id| id.0).collect();
     let subject = Subject::Lost(Compare { partitions });
-    match electorate
+    match acceptors
         .question(node, subject, Instant::now() + TIMEOUT)
         .await
     {

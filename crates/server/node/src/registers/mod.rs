@@ -10,7 +10,7 @@
 //! - [`splices`]: accepts that carry only a change. [`ahead`]: the prepares of a pipeline.
 //! - [`programs`]: commands of Redis as a function of a register. Their reads share [`collections`].
 //! - [`queue`]: the commands that wait there, which a [`proposer`] decides in rounds, a [`batch`] each.
-//! - [`electorate`]: whom a round asks; [`answer`]: the side of an owner.
+//! - [`acceptors`]: whom a round asks; [`answer`]: the side of an owner.
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
 //! - [`founding`]: the first voters, while a member is away. Both run a [`promotion`].
 //! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
@@ -21,6 +21,7 @@
 //! Invariant: only a round writes a voter's register. Hints, anti-entropy and transfers never copy
 //! one, since a copy would count as a vote that its owner has never given.
 
+mod acceptors;
 mod ahead;
 pub(crate) mod answer;
 mod ballots;
@@ -29,7 +30,6 @@ pub(crate) mod catch_up;
 mod collections;
 mod copies;
 mod digests;
-mod electorate;
 mod fast_path;
 mod forward;
 pub(crate) mod founding;

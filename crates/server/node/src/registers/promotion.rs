@@ -18,8 +18,8 @@ use dynamokv_ring::PartitionId;
 use dynamokv_storage::ObjectKey;
 use dynamokv_storage::planted;
 
+use super::acceptors::epoch;
 use super::copies::Copies;
-use super::electorate::epoch;
 use super::page::ballots_at;
 use super::survey::{Quorum, Reserve, Survey};
 use super::{Registers, digests};
@@ -77,8 +77,8 @@ pub(super) async fn run(
 
 /// Gives this node all that the other owners list.
 async fn compare(mut survey: Survey<'_>, reserve: Reserve) -> Result<(), ReplicaError> {
-    let registers = survey.electorate.registers;
-    let ring = Arc::clone(&survey.electorate.view.current);
+    let registers = survey.acceptors.registers;
+    let ring = Arc::clone(&survey.acceptors.view.current);
     let mut after = None;
 
     loop {
@@ -99,7 +99,7 @@ async fn compare(mut survey: Survey<'_>, reserve: Reserve) -> Result<(), Replica
             } else if !page.agree(slots) {
                 // A round for a value that this node has would serve only the owners that lag. One
                 // with a full disk would lag again afterwards, while each attempt takes room.
-                let settled = page.settled(slots, partition, &survey.electorate.owners);
+                let settled = page.settled(slots, partition, &survey.acceptors.owners);
                 let expected = match settled {
                     Some(slot) if slot == ballots_at(registers.me, slots) => continue,
                     Some(slot) => registers.acceptor.expect_copy(partition, &slot)?,

@@ -32,8 +32,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::acceptors::{Acceptors, Nodes, Outgoing, epoch};
 use super::batch::QueuedOutcome;
-use super::electorate::{Electorate, Nodes, Outgoing, epoch};
 use super::fast_path::Phase;
 use super::queue::Queue;
 use super::splices::SplicedAccept;
@@ -92,12 +92,12 @@ enum Asked<'a> {
 impl Asked<'_> {
     async fn send(
         &self,
-        electorate: &Electorate<'_>,
+        acceptors: &Acceptors<'_>,
         to: NodeId,
         deadline: Instant,
     ) -> Result<Response, ReplicaError> {
         match self {
-            Self::Plain(request) => electorate.ask(to, request, deadline).await,
+            Self::Plain(request) => acceptors.ask(to, request, deadline).await,
             Self::Spliced(accept) => Box::pin(Arc::clone(accept).ask(to, deadline)).await,
         }
     }
@@ -167,7 +167,7 @@ impl Tally {
 
 /// One read or one round, in as many attempts as it takes.
 pub(super) struct Proposer<'a> {
-    electorate: Electorate<'a>,
+    acceptors: Acceptors<'a>,
     key: &'a ObjectKey,
     encoded_key: Bytes,
     partition: PartitionId,
@@ -187,7 +187,7 @@ impl<'a> Proposer<'a> {
         let view = registers.cluster.view();
         let partition = view.current.partition_of(key.token());
         Self {
-            electorate: Electorate::new(registers, view, partition),
+            acceptors: Acceptors::new(registers, view, partition),
             key,
             encoded_key: key.encode(),
             partition,
@@ -295,7 +295,7 @@ impl<'a> Proposer<'a> {
         promise: Option<Promise>,
         own: Option<&Slot>,
     ) -> bool {
-        let registers = self.electorate.registers;
+        let registers = self.acceptors.registers;
         let Some(own) = own.filter(|_| self.pauses == 0) else {
             return false;
         };
@@ -319,8 +319,8 @@ impl<'a> Proposer<'a> {
         let is_silent = |answer: &Answer| answer.kind == AnswerKind::Silent;
         let have_all_failed = !self.has_response && !self.answers.iter().any(is_silent);
 
-        if have_all_failed && self.electorate.has_live_quorum() {
-            self.electorate.registers.store.engine().check_room()?;
+        if have_all_failed && self.acceptors.has_live_quorum() {
+            self.acceptors.registers.store.engine().check_room()?;
         }
         Ok(())
     }
@@ -328,9 +328,9 @@ impl<'a> Proposer<'a> {
     /// If the only copy of the register is damaged, deletes it for the commands that replace it.
     /// All others fail.
     fn replace_if_lost(&self, queue: &Queue) -> Result<(), Error> {
-        let registers = self.electorate.registers;
+        let registers = self.acceptors.registers;
         let key = self.key;
-        if !lost::has_only_copies(&self.electorate.view) || registers.would_stall(self.partition) {
+        if !lost::has_only_copies(&self.acceptors.view) || registers.would_stall(self.partition) {
             return Ok(());
         }
         let read = registers.acceptor.read(self.partition, key);
@@ -347,10 +347,10 @@ impl<'a> Proposer<'a> {
 
     /// Writes the present value again, to all live owners.
     pub(super) async fn rewrite(&mut self, goal: Goal) -> Result<(), Error> {
-        let queue = Queue::of(self.electorate.registers, self.key);
+        let queue = Queue::of(self.acceptors.registers, self.key);
         let mut promise = self.turn(&queue).await?;
 
-        let slow = self.electorate.registers.slow();
+        let slow = self.acceptors.registers.slow();
         let mut rounds = pin!(self.rewrite_in_rounds(goal));
         if let Ok(rewritten) = timeout(slow, &mut rounds).await {
             *promise = rewritten?;
@@ -365,13 +365,13 @@ impl<'a> Proposer<'a> {
 
     /// Runs rounds that change nothing, until the goal is reached. Returns a promise if it won one.
     async fn rewrite_in_rounds(&mut self, goal: Goal) -> Result<Option<Promise>, Error> {
-        let unseen = self.electorate.registers.ballots.next();
+        let unseen = self.acceptors.registers.ballots.next();
         // On a thin link the deadline is far off, for the sake of one slow attempt.
         let retries_end = Instant::now() + super::survey::TIMEOUT;
         loop {
             let began = Instant::now();
             let prepared = if planted::is("register-copied") {
-                let ballot = self.electorate.registers.ballots.next();
+                let ballot = self.acceptors.registers.ballots.next();
                 self.own_slot().map(|own| Prepared { ballot, found: own })
             } else {
                 self.prepare().await
@@ -385,7 +385,7 @@ impl<'a> Proposer<'a> {
 
             // Further attempts would only write the value on the other owners again and again.
             if self.has_failed_here {
-                self.electorate.registers.store.engine().check_room()?;
+                self.acceptors.registers.store.engine().check_room()?;
             }
 
             // A client whose round this attempt has interrupted needs time for a whole new one. On
@@ -411,7 +411,7 @@ impl<'a> Proposer<'a> {
             return Ok(false);
         }
 
-        let registers = self.electorate.registers;
+        let registers = self.acceptors.registers;
         if let Some(written) = registers.acceptor.last_write(self.partition)? {
             registers.store.wait_fsync(written).await?;
         }
@@ -425,7 +425,7 @@ impl<'a> Proposer<'a> {
         let action = Action::Read(self.proposal(own.accepted, Register::default()));
         let votes = self.gather(action, reach).await?;
 
-        Some(match self.electorate.owners.chosen(&votes)? {
+        Some(match self.acceptors.owners.chosen(&votes)? {
             slot if slot.accepted == own.accepted => own.register,
             slot => slot.register.clone(),
         })
@@ -447,10 +447,10 @@ impl<'a> Proposer<'a> {
 
     /// Phase 1. Returns `None` if no quorum has promised the ballot.
     async fn prepare(&mut self) -> Option<Prepared> {
-        let ballot = self.electorate.registers.ballots.next();
+        let ballot = self.acceptors.registers.ballots.next();
         let action = Action::Prepare(self.proposal(ballot, Register::default()));
         let votes = self.gather(action, Reach::Quorum).await?;
-        let found = self.electorate.owners.latest(&votes)?.clone();
+        let found = self.acceptors.owners.latest(&votes)?.clone();
         Some(Prepared { ballot, found })
     }
 
@@ -489,7 +489,7 @@ impl<'a> Proposer<'a> {
 
         // A write that is proposed without a live quorum would end as unknown, not as "not
         // applied".
-        (is_last && self.electorate.has_live_quorum()).then_some(Prepared {
+        (is_last && self.acceptors.has_live_quorum()).then_some(Prepared {
             ballot: own.promised,
             found: own,
         })
@@ -511,7 +511,7 @@ impl<'a> Proposer<'a> {
         register: &Register,
     ) -> Option<Promise> {
         let proposal = self.proposal(ballot, register.clone());
-        if let Some(spliced) = SplicedAccept::new(registers, &self.electorate, &proposal, &found) {
+        if let Some(spliced) = SplicedAccept::new(registers, &self.acceptors, &proposal, &found) {
             Box::pin(self.gather_for(&Asked::Spliced(spliced), Reach::Quorum)).await?;
         } else if self
             .run_fast(registers, Phase::Accept, proposal)
@@ -530,7 +530,7 @@ impl<'a> Proposer<'a> {
         phase: Phase,
         proposal: Proposal,
     ) -> Option<()> {
-        let view = &self.electorate.view;
+        let view = &self.acceptors.view;
         let answers =
             fast_path::run_phase(registers, view, self.key, phase, proposal, self.deadline);
         self.answers = answers.await?;
@@ -539,7 +539,7 @@ impl<'a> Proposer<'a> {
 
     /// As [`gather_for`](Self::gather_for), with one request for all owners.
     async fn gather(&mut self, action: Action, reach: Reach) -> Option<Vec<Vote>> {
-        let request = self.electorate.request(action);
+        let request = self.acceptors.request(action);
         self.gather_for(&Asked::Plain(&request), reach).await
     }
 
@@ -550,9 +550,9 @@ impl<'a> Proposer<'a> {
     /// failed or are slow; otherwise one restart while another owner is down would stop the key.
     /// They never do with `require-catch-up`, and for [`Reach::All`] only to move a partition.
     async fn gather_for(&mut self, request: &Asked<'_>, reach: Reach) -> Option<Vec<Vote>> {
-        let electorate = &self.electorate;
+        let acceptors = &self.acceptors;
         let deadline = self.deadline;
-        let live = electorate.live();
+        let live = acceptors.live();
 
         let unanswered = |node| {
             let kind = if live.contains(&node) {
@@ -564,7 +564,7 @@ impl<'a> Proposer<'a> {
         };
         self.has_response = false;
         self.has_failed_here = false;
-        self.answers = electorate
+        self.answers = acceptors
             .owners
             .nodes()
             .into_iter()
@@ -573,32 +573,32 @@ impl<'a> Proposer<'a> {
 
         // Ask the first owners. Nothing is sent if the live ones cannot be a quorum.
         let fewest =
-            (1..=live.len()).find(|count| electorate.owners.could_decide(&live[..*count]))?;
+            (1..=live.len()).find(|count| acceptors.owners.could_decide(&live[..*count]))?;
         let (first, mut unasked) = live.split_at(match reach {
             Reach::Fewest => fewest,
             Reach::Quorum | Reach::All => live.len(),
         });
         let ask =
-            |&node: &NodeId| async move { (node, request.send(electorate, node, deadline).await) };
+            |&node: &NodeId| async move { (node, request.send(acceptors, node, deadline).await) };
         let mut calls: FuturesUnordered<_> = first.iter().map(ask).collect();
 
         let asked = Instant::now();
-        let slow = electorate.registers.slow();
+        let slow = acceptors.registers.slow();
         let mut tally = Tally {
             votes: Vec::new(),
             is_outbid: false,
             may_trust: match reach {
-                Reach::All => electorate.moves_with_unproven(),
-                Reach::Fewest | Reach::Quorum => !electorate.registers.config.require_catch_up,
+                Reach::All => acceptors.moves_with_unproven(),
+                Reach::Fewest | Reach::Quorum => !acceptors.registers.config.require_catch_up,
             },
         };
         loop {
-            let is_quorum = electorate.owners.is_quorum(&tally.votes);
+            let is_quorum = acceptors.owners.is_quorum(&tally.votes);
             if is_quorum && reach != Reach::All {
                 return Some(tally.votes);
             }
             let last_resort = (tally.may_trust && !tally.is_outbid)
-                .then(|| electorate.owners.with_unproven(&tally.votes))
+                .then(|| acceptors.owners.with_unproven(&tally.votes))
                 .flatten();
 
             // Wait for the next response. A slow owner is waited for only if there is no other way
@@ -636,12 +636,12 @@ impl<'a> Proposer<'a> {
             // Count the response. The next ballot of this node will be above the one in it.
             let kind = match answered {
                 Ok(response) => {
-                    electorate.registers.ballots.see(response.slot.promised);
+                    acceptors.registers.ballots.see(response.slot.promised);
                     self.has_response = true;
                     tally.add(node, response)
                 }
                 Err(error) => {
-                    self.has_failed_here |= node == electorate.registers.me;
+                    self.has_failed_here |= node == acceptors.registers.me;
                     AnswerKind::Failed(error.to_string())
                 }
             };
@@ -659,14 +659,14 @@ impl<'a> Proposer<'a> {
 
     fn suspect_silent(&self, unasked: &[NodeId]) {
         for node in self.silent(unasked) {
-            self.electorate.registers.cluster.suspect(node);
+            self.acceptors.registers.cluster.suspect(node);
         }
     }
 
     /// Completes when all silent owners are quiet, if the budget for hedges allows going on without
     /// them. Never does without a `wait`, or while this node's own vote is missing.
     async fn until_all_quiet(&self, unasked: &[NodeId], wait: Option<Wait>, asked: Instant) {
-        let registers = self.electorate.registers;
+        let registers = self.acceptors.registers;
         let silent: Nodes = self.silent(unasked).collect();
         let Some(wait) = wait.filter(|_| !silent.contains(&registers.me)) else {
             return pending().await;
@@ -683,15 +683,15 @@ impl<'a> Proposer<'a> {
 
     /// Waits before another attempt, which uses the current view. Fails if none can succeed.
     async fn pause(&mut self) -> Result<(), Error> {
-        let registers = self.electorate.registers;
+        let registers = self.acceptors.registers;
         let until = Instant::now() + PAUSES.jittered(self.pauses + 1, registers.ballots.random());
-        if until >= self.deadline || !self.electorate.has_live_quorum() {
+        if until >= self.deadline || !self.acceptors.has_live_quorum() {
             return Err(self.no_majority());
         }
 
         self.pauses += 1;
         sleep_until(until).await;
-        self.electorate = Electorate::new(registers, registers.cluster.view(), self.partition);
+        self.acceptors = Acceptors::new(registers, registers.cluster.view(), self.partition);
         Ok(())
     }
 
@@ -702,14 +702,14 @@ impl<'a> Proposer<'a> {
     }
 
     fn own_slot(&self) -> Option<Slot> {
-        let electorate = &self.electorate;
-        electorate.registers.own_slot(&electorate.view, self.key)
+        let acceptors = &self.acceptors;
+        acceptors.registers.own_slot(&acceptors.view, self.key)
     }
 
     fn promise(&self, accepted: u64, ballot: u64) -> Promise {
         let quorums = Quorums {
-            epoch: epoch(&self.electorate.view),
-            writes: self.electorate.view.writes,
+            epoch: epoch(&self.acceptors.view),
+            writes: self.acceptors.view.writes,
         };
         let quorums = (!planted::is("promise-outlives-stage")).then_some(quorums);
         Promise {

@@ -13,7 +13,7 @@ use dynamokv_storage::{Error as StorageError, ObjectKey};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::electorate::Electorate;
+use super::acceptors::Acceptors;
 use super::requests::{applied, check_copies, command, content_of, decide};
 use super::{Registers, ballots};
 use crate::objects::Versioned;
@@ -31,18 +31,18 @@ pub(crate) async fn latest_copy(
 ) -> Option<Versioned> {
     let view = registers.cluster.view();
     let partition = view.current.partition_of(key.token());
-    let electorate = Electorate::new(registers, view, partition);
-    let read = electorate.request(Action::Read(Proposal {
+    let acceptors = Acceptors::new(registers, view, partition);
+    let read = acceptors.request(Action::Read(Proposal {
         key: key.encode(),
         ..Proposal::default()
     }));
 
-    let mut owners = electorate.live();
+    let mut owners = acceptors.live();
     owners.retain(|owner| is_present(owner));
     let deadline = Instant::now() + timeout;
     let calls = owners
         .into_iter()
-        .map(|owner| electorate.ask(owner, &read, deadline));
+        .map(|owner| acceptors.ask(owner, &read, deadline));
     let responses = join_all(calls).await.into_iter().flatten();
 
     let latest = responses.max_by_key(|response| response.slot.accepted)?;

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::Instant;
 
-use super::electorate::Electorate;
+use super::acceptors::Acceptors;
 use super::message::{Kept, KeptCopy, KeptPage, Subject};
 use super::survey::{TIMEOUT, has_ended};
 use super::{Registers, answer, lost_votes};
@@ -100,7 +100,7 @@ async fn fetch(
     from: NodeId,
     partitions: &[PartitionId],
 ) -> Result<(), ReplicaError> {
-    let electorate = Electorate::without_owners(registers, Arc::clone(view));
+    let acceptors = Acceptors::without_owners(registers, Arc::clone(view));
     let mut wanted = Kept {
         partitions: partitions.iter().map(|id| id.0).collect(),
         after: None,
@@ -108,7 +108,7 @@ async fn fetch(
     };
 
     loop {
-        let page = match ask(&electorate, from, &wanted).await {
+        let page = match ask(&acceptors, from, &wanted).await {
             Ok(page) => page,
             Err(error) if error == answer::unknown() => return Ok(()),
             Err(error) => {
@@ -131,13 +131,13 @@ async fn fetch(
 
 /// Requests one page of copies.
 pub(super) async fn ask(
-    electorate: &Electorate<'_>,
+    acceptors: &Acceptors<'_>,
     from: NodeId,
     wanted: &Kept,
 ) -> Result<KeptPage, ReplicaError> {
     let subject = Subject::Kept(wanted.clone());
-    let question = |timeout| electorate.question(from, subject, Instant::now() + timeout);
-    let progress = || electorate.registers.coordinator.last_progress(from);
+    let question = |timeout| acceptors.question(from, subject, Instant::now() + timeout);
+    let progress = || acceptors.registers.coordinator.last_progress(from);
     call_patiently(TIMEOUT, progress, question).await
 }
 

@@ -15,7 +15,7 @@ use dynamokv_ring::NodeId;
 use tokio::time::Instant;
 
 use super::Registers;
-use super::electorate::{Electorate, Outgoing};
+use super::acceptors::{Acceptors, Outgoing};
 
 /// Limit of the values that calls keep beyond their rounds, such as those to a frozen owner.
 pub(super) const LASTING_BYTES_MAX: usize = 64 << 20;
@@ -34,7 +34,7 @@ impl SplicedAccept {
     /// have members that know no splices.
     pub(super) fn new(
         registers: &Arc<Registers>,
-        electorate: &Electorate<'_>,
+        acceptors: &Acceptors<'_>,
         proposal: &Proposal,
         base: &Slot,
     ) -> Option<Arc<Self>> {
@@ -45,9 +45,9 @@ impl SplicedAccept {
         let spliced = proposal.spliced(base)?;
         Some(Arc::new(Self {
             registers: Arc::clone(registers),
-            view: Arc::clone(&electorate.view),
-            spliced: electorate.request(Action::Splice(spliced)),
-            whole: electorate.request(Action::Accept(proposal.clone())),
+            view: Arc::clone(&acceptors.view),
+            spliced: acceptors.request(Action::Splice(spliced)),
+            whole: acceptors.request(Action::Accept(proposal.clone())),
             value_bytes: proposal.register.body.as_ref()?.len().try_into().ok()?,
         }))
     }
@@ -59,7 +59,7 @@ impl SplicedAccept {
         deadline: Instant,
     ) -> Result<Response, ReplicaError> {
         if to == self.registers.me {
-            return self.electorate().ask(to, &self.whole, deadline).await;
+            return self.acceptors().ask(to, &self.whole, deadline).await;
         }
 
         // Beyond the limit the call ends with its round, and the sweep repairs the owner.
@@ -76,14 +76,14 @@ impl SplicedAccept {
     }
 
     async fn ask_other(&self, to: NodeId, deadline: Instant) -> Result<Response, ReplicaError> {
-        let electorate = self.electorate();
-        match electorate.ask(to, &self.spliced, deadline).await? {
-            response if response.lacks_base => electorate.ask(to, &self.whole, deadline).await,
+        let acceptors = self.acceptors();
+        match acceptors.ask(to, &self.spliced, deadline).await? {
+            response if response.lacks_base => acceptors.ask(to, &self.whole, deadline).await,
             response => Ok(response),
         }
     }
 
-    fn electorate(&self) -> Electorate<'_> {
-        Electorate::without_owners(&self.registers, Arc::clone(&self.view))
+    fn acceptors(&self) -> Acceptors<'_> {
+        Acceptors::without_owners(&self.registers, Arc::clone(&self.view))
     }
 }

@@ -21,7 +21,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use tokio::time::{Instant, sleep};
 
 use super::Registers;
-use super::electorate::{Electorate, sorted_owners};
+use super::acceptors::{Acceptors, sorted_owners};
 use super::page::{Page, vote_of};
 use super::proposer::{Goal, Proposer};
 use crate::local::problems::redaction::KeyName;
@@ -123,7 +123,7 @@ impl Reserve {
 
 /// A walk over one of the [`groups`].
 pub(super) struct Survey<'a> {
-    pub(super) electorate: Electorate<'a>,
+    pub(super) acceptors: Acceptors<'a>,
     /// What this node knows of the partitions. Each page tells it to the other owners.
     pub(super) voter_states: Vec<VoterState>,
     quorum: Quorum,
@@ -137,7 +137,7 @@ impl<'a> Survey<'a> {
     ) -> Result<Self, ReplicaError> {
         let voter_states = group.iter().map(|id| registers.acceptor.voter_state(*id));
         let survey = Self {
-            electorate: Electorate::new(registers, Arc::clone(view), group[0]),
+            acceptors: Acceptors::new(registers, Arc::clone(view), group[0]),
             voter_states: voter_states.collect::<Result<_, _>>()?,
             quorum: Quorum::OfVoters,
         };
@@ -149,7 +149,7 @@ impl<'a> Survey<'a> {
 
     /// Waits until all that this node has written in the partitions is synced.
     pub(super) async fn await_own_sync(&self) -> Result<(), ReplicaError> {
-        let registers = self.electorate.registers;
+        let registers = self.acceptors.registers;
         let mut written = None;
         for own in &self.voter_states {
             written = written.max(registers.acceptor.last_write(PartitionId(own.partition))?);
@@ -167,12 +167,8 @@ impl<'a> Survey<'a> {
 
     /// Reads a page from all live owners. Fails unless they are a quorum.
     pub(super) async fn page(&mut self, after: Option<Bytes>) -> Result<Page, ReplicaError> {
-        let me = self.electorate.registers.me;
-        let others = self
-            .electorate
-            .live()
-            .into_iter()
-            .filter(|node| *node != me);
+        let me = self.acceptors.registers.me;
+        let others = self.acceptors.live().into_iter().filter(|node| *node != me);
         let asked = join_all(others.map(|node| self.ask(node, &after))).await;
         let mut responses: Vec<_> = asked.into_iter().flatten().collect();
 
@@ -185,15 +181,15 @@ impl<'a> Survey<'a> {
         // This node comes last. Once it has the others' floors, no forgotten value can arrive.
         responses.push(self.ask(me, &after).await?);
         if !(0..self.voter_states.len()).all(|index| self.is_quorum(&responses, index)) {
-            let mut silent = self.electorate.owners.nodes();
+            let mut silent = self.acceptors.owners.nodes();
             silent.retain(|owner| responses.iter().all(|(node, _)| node != owner));
-            let silent = self.electorate.registers.cluster.names(silent);
+            let silent = self.acceptors.registers.cluster.names(silent);
             return Err(ReplicaError::Failed(format!(
                 "too few replicas answer: it waits for {silent}"
             )));
         }
 
-        let Electorate { view, owners, .. } = &self.electorate;
+        let Acceptors { view, owners, .. } = &self.acceptors;
         let first = self
             .voter_states
             .first()
@@ -205,7 +201,7 @@ impl<'a> Survey<'a> {
 
         // Later ballots of this node must exceed all that are listed.
         for listed in responses.iter().flat_map(|(_, response)| &response.listed) {
-            self.electorate.registers.ballots.see(listed.promised);
+            self.acceptors.registers.ballots.see(listed.promised);
         }
         Ok(Page::merge(responses))
     }
@@ -230,7 +226,7 @@ impl<'a> Survey<'a> {
         let mut result = Ok(());
         while let Some(written) = rounds.next().await {
             if written.is_err() {
-                self.electorate.registers.store.engine().check_room()?;
+                self.acceptors.registers.store.engine().check_room()?;
             }
             result = result.and(written);
         }
@@ -243,7 +239,7 @@ impl<'a> Survey<'a> {
         goal: Goal,
         reserve: Reserve,
     ) -> impl Stream<Item = Result<(), ReplicaError>> + Unpin {
-        let registers = self.electorate.registers;
+        let registers = self.acceptors.registers;
         let rounds = stream::iter(keys).map(move |key| async move {
             let key = ObjectKey::decode(&key)?;
             if has_ended(registers, &key) {
@@ -273,10 +269,10 @@ impl<'a> Survey<'a> {
             voter_states: self.voter_states.clone(),
             after: after.clone(),
         };
-        let request = self.electorate.request(Action::Survey(survey));
+        let request = self.acceptors.request(Action::Survey(survey));
 
         let deadline = Instant::now() + TIMEOUT;
-        let response = self.electorate.ask(node, &request, deadline).await?;
+        let response = self.acceptors.ask(node, &request, deadline).await?;
         Ok((node, response))
     }
 
@@ -286,12 +282,12 @@ impl<'a> Survey<'a> {
         };
         let votes: Vec<Vote> = responses.iter().filter_map(vote).collect();
 
-        let owners = &self.electorate.owners;
+        let owners = &self.acceptors.owners;
         match self.quorum {
             Quorum::OfVoters => {
                 owners.is_quorum(&votes)
                     || owners.with_unproven(&votes).is_some()
-                        && self.electorate.moves_with_unproven()
+                        && self.acceptors.moves_with_unproven()
             }
             Quorum::OfOwners => {
                 owners.could_decide(&Vec::from_iter(votes.iter().map(|vote| vote.node)))

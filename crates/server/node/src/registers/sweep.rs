@@ -25,8 +25,8 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::Instant;
 
+use super::acceptors::{Acceptors, epoch};
 use super::digests::{self, OtherDigests};
-use super::electorate::{Electorate, epoch};
 use super::survey::{ROUNDS_AT_ONCE, Survey, TIMEOUT, groups, has_ended};
 use super::{Registers, forward, has_registers};
 use crate::base::workers::{Ended, Worker};
@@ -95,16 +95,16 @@ async fn sweep(
     group: &[PartitionId],
     worker: &Worker,
 ) -> Result<(), ReplicaError> {
-    let electorate = Electorate::new(registers, Arc::clone(view), group[0]);
-    let live = electorate.live();
+    let acceptors = Acceptors::new(registers, Arc::clone(view), group[0]);
+    let live = acceptors.live();
     let due_ms = due(registers).map(|due| (due.expired_ms, due.deleted_ms));
-    if !electorate.owners.could_decide(&live) {
+    if !acceptors.owners.could_decide(&live) {
         return Err(ReplicaError::Failed("too few replicas are live".to_owned()));
     }
 
     let all_owners = count_owners(view, group[0]);
 
-    let theirs = OtherDigests::fetch(&electorate, live.iter().copied(), group).await;
+    let theirs = OtherDigests::fetch(&acceptors, live.iter().copied(), group).await;
     let mut differing = Vec::new();
     let mut expired = Vec::new();
     for (index, id) in group.iter().enumerate() {
@@ -114,7 +114,7 @@ async fn sweep(
         match &own {
             Some(own) if theirs.all_match(index, own) => {
                 if live.len() == all_owners {
-                    forget(&electorate, own.deleted.clone()).await;
+                    forget(&acceptors, own.deleted.clone()).await;
                 }
             }
             _ => differing.push(*id),
@@ -178,7 +178,7 @@ async fn repair(
     let mut after = None;
     loop {
         let page = survey.page(after).await?;
-        let electorate = &survey.electorate;
+        let acceptors = &survey.acceptors;
         let (agreed, differing): (Vec<_>, Vec<_>) =
             page.keys.iter().partition(|(_, slots)| page.agree(slots));
 
@@ -187,12 +187,12 @@ async fn repair(
         if page.owners.len() == all_owners {
             let slots = agreed.iter().flat_map(|(_, slots)| slots.first());
             let slots: Vec<_> = slots.map(|(_, slot)| slot.clone()).collect();
-            idle -= forget(electorate, slots).await;
+            idle -= forget(acceptors, slots).await;
         }
 
         // Rewrite the registers that differ.
         let due = differing.into_iter().map(|(key, _)| key.clone());
-        let due = due.filter(|key| !is_fresh(electorate, key)).collect();
+        let due = due.filter(|key| !is_fresh(acceptors, key)).collect();
         if let Err(error) = survey.rewrite(due).await {
             worker.failed(format_args!("linearizable key not repaired: {error}"));
         }
@@ -213,7 +213,7 @@ async fn repair(
                 .iter()
                 .map(|own| PartitionId(own.partition)),
         );
-        let unequal = digests::compare(electorate, &page, &ids).await?;
+        let unequal = digests::compare(acceptors, &page, &ids).await?;
         survey
             .voter_states
             .retain(|own| unequal.contains(&PartitionId(own.partition)));
@@ -224,39 +224,39 @@ async fn repair(
 }
 
 /// Returns whether the key was just written. A repair would only interrupt its next round.
-fn is_fresh(electorate: &Electorate<'_>, key: &Bytes) -> bool {
+fn is_fresh(acceptors: &Acceptors<'_>, key: &Bytes) -> bool {
     let slot = ObjectKey::decode(key).and_then(|key| {
-        let partition = electorate.view.current.partition_of(key.token());
-        electorate.registers.acceptor.read(partition, &key)
+        let partition = acceptors.view.current.partition_of(key.token());
+        acceptors.registers.acceptor.read(partition, &key)
     });
     slot.is_ok_and(|slot| {
         slot.register
             .time_ms
-            .abs_diff(electorate.registers.clock.now_ms())
+            .abs_diff(acceptors.registers.clock.now_ms())
             < FRESH_MS
     })
 }
 
 /// Takes registers on which all owners agree, and tells the owners to forget those that were
 /// deleted long ago. Returns their number. An owner that misses this differs in the next sweep.
-async fn forget(electorate: &Electorate<'_>, mut registers: Vec<Listed>) -> usize {
+async fn forget(acceptors: &Acceptors<'_>, mut registers: Vec<Listed>) -> usize {
     // Keep a register with a recent promise, whose round may be between its phases.
-    let ballots = &electorate.registers.ballots;
-    let window = electorate.registers.config.idempotency_window();
+    let ballots = &acceptors.registers.ballots;
+    let window = acceptors.registers.config.idempotency_window();
     registers.retain(|slot| slot.deleted_ms.is_some() && ballots.age(slot.promised) >= window);
 
     // Keep a recent delete, whose receipts a repeat may still need.
     if !registers.is_empty() {
-        let until_ms = due(electorate.registers).map(|due| due.deleted_ms);
+        let until_ms = due(acceptors.registers).map(|due| due.deleted_ms);
         registers.retain(|slot| slot.deleted_ms <= until_ms);
     }
 
     let count = registers.len();
     if count > 0 {
-        let request = electorate.request(Action::Forget(Forget { registers }));
+        let request = acceptors.request(Action::Forget(Forget { registers }));
         let deadline = Instant::now() + TIMEOUT;
-        let owners = electorate.owners.nodes().into_iter();
-        join_all(owners.map(|node| electorate.ask(node, &request, deadline))).await;
+        let owners = acceptors.owners.nodes().into_iter();
+        join_all(owners.map(|node| acceptors.ask(node, &request, deadline))).await;
     }
     count
 }

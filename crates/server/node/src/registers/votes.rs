@@ -18,8 +18,8 @@ use dynamokv_storage::{Error as StorageError, ObjectKey};
 use prost::Message;
 
 use super::Registers;
+use super::acceptors::epoch;
 use super::answer::admit_vote;
-use super::electorate::epoch;
 use super::requests::content_of;
 use crate::objects::Versioned;
 

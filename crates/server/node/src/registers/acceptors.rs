@@ -81,13 +81,13 @@ impl Outgoing {
 }
 
 /// The nodes that decide the registers of a partition.
-pub(super) struct Electorate<'a> {
+pub(super) struct Acceptors<'a> {
     pub(super) registers: &'a Registers,
     pub(super) view: Arc<View>,
     pub(super) owners: Owners,
 }
 
-impl<'a> Electorate<'a> {
+impl<'a> Acceptors<'a> {
     pub(super) fn new(registers: &'a Registers, view: Arc<View>, partition: PartitionId) -> Self {
         let mut owners = Owners::default();
         if view.writes != WriteRings::Next {
