@@ -1,6 +1,6 @@
-//! An [`ObjectStore`] with its hint markers, as the [`Store`] of a replica.
+//! An [`ObjectStore`] with its hints, as the [`Store`] of a replica.
 //!
-//! Invariant: a hint's marker is written in one batch with its value. Without the marker the value
+//! Invariant: a hint's hint is written in one batch with its value. Without the hint the value
 //! would never be delivered.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::idempotency::IdempotencyCache;
 use crate::object::Object;
 use crate::{Config, HintSink, LocalRole, RECOVERING, ReplicaState};
 
-/// The objects of one node. A hint is the object itself, and a marker in the same batch.
+/// The objects of one node. A hint is the object itself, and a hint in the same batch.
 pub(crate) struct Objects<H> {
     pub(crate) store: Arc<ObjectStore>,
     /// The recent writes with an idempotency key.
@@ -36,7 +36,7 @@ impl<H: HintSink> Objects<H> {
         }
     }
 
-    /// Adds the hint marker to the batch of a write, if the copy is for another node.
+    /// Adds the hint to the batch of a write, if the copy is for another node.
     pub(crate) fn mark(&self, batch: &mut Batch, key: &ObjectKey, role: LocalRole) {
         if let LocalRole::HoldsFor(target) = role {
             self.hints.mark(batch, key, target);
@@ -49,8 +49,8 @@ impl<H: HintSink> Objects<H> {
         incoming: Incoming<'_>,
         role: LocalRole,
     ) -> Result<WriteSeq, Error> {
-        let markers = |batch: &mut Batch| self.mark(batch, key, role);
-        let joined = self.store.join(key, incoming, markers)?;
+        let hints = |batch: &mut Batch| self.mark(batch, key, role);
+        let joined = self.store.join(key, incoming, hints)?;
         if joined.replaced_damaged {
             self.damage_replaced.notify_one();
         }

@@ -148,7 +148,7 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
     }
 
     /// Applies a client's write on this node, which issues its dot. The write is visible at once,
-    /// and durable after the sync of its sequence number. A fallback adds the hint marker in the
+    /// and durable after the sync of its sequence number. A fallback adds the hint in the
     /// same batch.
     ///
     /// # Errors
@@ -172,10 +172,10 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         role: LocalRole,
         check: impl FnOnce() -> Result<(), E>,
     ) -> Result<Applied, E> {
-        let markers = |batch: &mut Batch| self.objects().mark(batch, key, role);
+        let hints = |batch: &mut Batch| self.objects().mark(batch, key, role);
         let applied = self
             .store()
-            .put_ordered_if(key, value, context, order, markers, check)?;
+            .put_ordered_if(key, value, context, order, hints, check)?;
         if applied.replaced_damaged && !self.complete_only_copy(key) {
             self.objects().damage_replaced.notify_one();
         }
@@ -191,7 +191,7 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
     }
 
     /// Joins the delta once more because the role of this node's copy changed. If it now holds the
-    /// copy for another node, the same batch has the hint marker. Durable after the sync of the
+    /// copy for another node, the same batch has the hint. Durable after the sync of the
     /// returned sequence number.
     ///
     /// # Errors
@@ -210,7 +210,7 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
     ///
     /// # Errors
     /// A failure of the store.
-    pub fn keep_marker(
+    pub fn keep_hint(
         &self,
         key: &ObjectKey,
         delta: &Delta,

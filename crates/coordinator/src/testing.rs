@@ -61,7 +61,7 @@ mod tests {
     use super::*;
     use crate::object_store::Objects;
 
-    /// A sink that keeps no markers, and gives one answer for all keys.
+    /// A sink that keeps no hints, and gives one answer for all keys.
     struct IsMarked(bool);
 
     impl HintSink for IsMarked {
@@ -86,7 +86,7 @@ mod tests {
 
     #[tokio::test]
     #[should_panic(expected = "get must find the hints of a key")]
-    async fn a_sink_that_keeps_no_markers_fails() {
+    async fn a_sink_that_keeps_no_hints_fails() {
         replication::testing::check_hints(&store(false), &keys(), &objects()).await;
     }
 

@@ -111,9 +111,9 @@ pub trait ReplicaTransport: Send + Sync + 'static {
     }
 }
 
-/// The hint log: durable markers "this node holds `key` for `target`".
+/// The hint log: durable hints "this node holds `key` for `target`".
 pub trait HintSink: Send + Sync + 'static {
-    /// Adds the marker to the batch that writes the state, so that both exist or neither.
+    /// Adds the hint to the batch that writes the state, so that both exist or neither.
     fn mark(&self, batch: &mut Batch, key: &ObjectKey, target: NodeId);
 
     /// Returns whether this node holds the key for any other node.

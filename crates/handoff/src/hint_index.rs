@@ -10,19 +10,19 @@ use dynamokv_storage::{Engine, Family, Result};
 use parking_lot::{Mutex, RwLock};
 
 use crate::Slice;
-use crate::marker::{self, Marked};
+use crate::hint::{self, Marked};
 
-/// The marker that a new hint gets.
+/// The hint that a new hint gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MarkerKind {
-    /// One marker for this key.
+pub(crate) enum HintKind {
+    /// One hint for this key.
     Key,
-    /// The marker of the whole slice, which was first written at this time.
+    /// The hint of the whole slice, which was first written at this time.
     Slice { since_ms: u64 },
 }
 
 /// The hints of every target that had one since the log was opened. Targets are never removed,
-/// since another marker for them may be on its way to the engine.
+/// since another hint for them may be on its way to the engine.
 #[derive(Debug)]
 pub(crate) struct HintIndex {
     hints_max: NonZeroU64,
@@ -31,20 +31,20 @@ pub(crate) struct HintIndex {
 
 #[derive(Debug, Default)]
 struct TargetIndex {
-    /// Keys with a marker of their own. A marker whose batch failed is counted until all hints are
+    /// Keys with a hint of their own. A hint whose batch failed is counted until all hints are
     /// delivered.
     hints: u64,
-    /// Upper bound of `hints`: while it is 0, no look-up is needed. A pass over the markers does
-    /// not correct it, because markers may be on their way to the engine.
+    /// Upper bound of `hints`: while it is 0, no look-up is needed. A pass over the hints does
+    /// not correct it, because hints may be on their way to the engine.
     hints_upper_bound: u64,
     slices: BTreeMap<Slice, HeldSlice>,
-    /// No marker is older than this.
+    /// No hint is older than this.
     oldest_ms: Option<u64>,
-    /// The oldest marker that the current pass has read.
+    /// The oldest hint that the current pass has read.
     oldest_in_pass_ms: Option<u64>,
 }
 
-/// A slice whose keys share one marker.
+/// A slice whose keys share one hint.
 #[derive(Debug)]
 struct HeldSlice {
     since_ms: u64,
@@ -53,21 +53,21 @@ struct HeldSlice {
 }
 
 impl HintIndex {
-    /// Reads all markers. O(markers).
+    /// Reads all hints. O(hints).
     pub(crate) fn read(engine: &dyn Engine, hints_max: NonZeroU64) -> Result<Self> {
         let mut targets: BTreeMap<NodeId, TargetIndex> = BTreeMap::new();
         let snapshot = engine.snapshot();
         for found in snapshot.range(&Family::HINTS, EVERYTHING)? {
             let (stored, value) = found?;
-            let Some(target) = marker::target(&stored) else {
-                tracing::error!(marker = ?stored, "unreadable hint");
+            let Some(target) = hint::target(&stored) else {
+                tracing::error!(hint = ?stored, "unreadable hint");
                 continue;
             };
             let entry = targets.entry(target).or_default();
-            let since_ms = marker::since_ms(&value);
-            match marker::marked(&stored) {
+            let since_ms = hint::since_ms(&value);
+            match hint::marked(&stored) {
                 Some(Marked::Slice(slice)) => entry.hold(slice, since_ms),
-                // An unreadable marker takes up space too, so it counts.
+                // An unreadable hint takes up space too, so it counts.
                 Some(Marked::Key(_)) | None => entry.count(since_ms),
             }
         }
@@ -78,8 +78,8 @@ impl HintIndex {
         })
     }
 
-    /// Chooses the marker for a new hint: `slice` is that of the key, which has no marker yet.
-    pub(crate) fn add_key(&self, target: NodeId, slice: Slice, now_ms: u64) -> MarkerKind {
+    /// Chooses the hint for a new hint: `slice` is that of the key, which has no hint yet.
+    pub(crate) fn add_key(&self, target: NodeId, slice: Slice, now_ms: u64) -> HintKind {
         if !self.targets.read().contains_key(&target) {
             self.targets.write().entry(target).or_default();
         }
@@ -93,20 +93,20 @@ impl HintIndex {
             match entry.slices.get_mut(&slice) {
                 Some(held) => {
                     held.changed = true;
-                    MarkerKind::Slice {
+                    HintKind::Slice {
                         since_ms: held.since_ms,
                     }
                 }
                 None => {
                     entry.count(now_ms);
-                    MarkerKind::Key
+                    HintKind::Key
                 }
             }
         });
-        entered.unwrap_or(MarkerKind::Key)
+        entered.unwrap_or(HintKind::Key)
     }
 
-    /// The marker of one key was deleted.
+    /// The hint of one key was deleted.
     pub(crate) fn remove_key(&self, target: NodeId) {
         self.with(target, |entry| {
             entry.hints = entry.hints.saturating_sub(1);
@@ -118,7 +118,7 @@ impl HintIndex {
         self.targets.read().keys().copied().collect()
     }
 
-    /// The targets for which some key may have a marker of its own. Allocates nothing if there are
+    /// The targets for which some key may have a hint of its own. Allocates nothing if there are
     /// none.
     pub(crate) fn targets_with_key_hints(&self) -> Vec<NodeId> {
         let targets = self.targets.read();
@@ -128,7 +128,7 @@ impl HintIndex {
         marked.map(|(target, _)| *target).collect()
     }
 
-    /// Returns whether some key may have a marker of its own for `target`.
+    /// Returns whether some key may have a hint of its own for `target`.
     pub(crate) fn may_have_key_hints(&self, target: NodeId) -> bool {
         self.with(target, |entry| entry.hints_upper_bound > 0)
             .unwrap_or(false)
@@ -178,7 +178,7 @@ impl HintIndex {
     }
 
     /// Ends a pass through the slice. If every object was delivered and none was marked meanwhile,
-    /// `forget` deletes the marker under the lock, so that no new one can take its place first.
+    /// `forget` deletes the hint under the lock, so that no new one can take its place first.
     /// Returns whether the slice is done.
     ///
     /// Other targets may have been the reason to keep an object of this slice, or this target
@@ -189,7 +189,7 @@ impl HintIndex {
         slice: Slice,
         forget: impl FnOnce() -> Result<()>,
     ) -> Result<bool> {
-        // The write lock keeps new hints out until the marker is deleted.
+        // The write lock keeps new hints out until the hint is deleted.
         let mut targets = self.targets.write();
         let Some(entry) = targets.get_mut(&target).map(Mutex::get_mut) else {
             return Ok(true);
@@ -223,12 +223,12 @@ impl HintIndex {
         is_held
     }
 
-    /// A pass over the markers of single keys begins.
+    /// A pass over the hints of single keys begins.
     pub(crate) fn begin_pass(&self, target: NodeId) {
         self.with(target, |entry| entry.oldest_in_pass_ms = None);
     }
 
-    /// A page of the pass was read; `oldest_ms` is its oldest marker. With the last page the index
+    /// A page of the pass was read; `oldest_ms` is its oldest hint. With the last page the index
     /// is exact again.
     pub(crate) fn record_pass(&self, target: NodeId, oldest_ms: Option<u64>, is_last: bool) {
         self.with(target, |entry| {

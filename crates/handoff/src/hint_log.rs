@@ -10,16 +10,16 @@ use dynamokv_storage::{Batch, Error, Family, ObjectKey, ObjectStore, Result, Sta
 use dynamokv_storage::{StateHash, WriteSeq};
 use parking_lot::Mutex;
 
-use crate::hint_index::{HintIndex, MarkerKind};
-use crate::marker::Marked;
-use crate::{Slice, marker};
+use crate::hint::Marked;
+use crate::hint_index::{HintIndex, HintKind};
+use crate::{Slice, hint};
 
 /// Limits of a [`HintLog`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HintBounds {
-    /// Greatest number of keys with a marker of their own, for each target. Beyond it, one marker
+    /// Greatest number of keys with a hint of their own, for each target. Beyond it, one hint
     /// stands for a whole [`Slice`], and all objects of the slice are delivered. This bounds the
-    /// disk space of the markers: about 50 bytes each, and 20 KiB of slices for each target.
+    /// disk space of the hints: about 50 bytes each, and 20 KiB of slices for each target.
     pub hints_max: NonZeroU64,
 }
 
@@ -31,16 +31,16 @@ impl Default for HintBounds {
     }
 }
 
-/// The markers "this node holds `key` for `target`", one for each pair, in the engine's family
+/// The hints "this node holds `key` for `target`", one for each pair, in the engine's family
 /// `hints`.
 ///
-/// A marker is written in one batch with the state and has no data of its own. The state is read
-/// when it is delivered, so all hints for one key become one delivery. A marker is deleted, under
+/// A hint is written in one batch with the state and has no data of its own. The state is read
+/// when it is delivered, so all hints for one key become one delivery. A hint is deleted, under
 /// the key's lock, only if the target acknowledged exactly the current state. The same batch
 /// deletes the state if nothing else on this node needs it. (Dynamo, section 4.6, keeps hinted
 /// replicas in a separate database instead.)
 ///
-/// Beyond [`HintBounds::hints_max`] keys of a target, one marker stands for all keys of a
+/// Beyond [`HintBounds::hints_max`] keys of a target, one hint stands for all keys of a
 /// [`Slice`], so that a write never fails because of a hint. It is deleted when the target has
 /// acknowledged every object of the slice and none was marked meanwhile.
 pub struct HintLog {
@@ -52,7 +52,7 @@ pub struct HintLog {
 /// What is held for one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Held {
-    /// Keys that have a marker of their own.
+    /// Keys that have a hint of their own.
     pub hints: u64,
     /// Slices that are held as a whole.
     pub slices: usize,
@@ -71,9 +71,9 @@ impl Held {
 /// What an acknowledgement released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Released {
-    /// The marker was deleted. It stays if the state is not the acknowledged one.
-    pub marker_removed: bool,
-    /// Hash of the state that was deleted with its last marker.
+    /// The hint was deleted. It stays if the state is not the acknowledged one.
+    pub hint_removed: bool,
+    /// Hash of the state that was deleted with its last hint.
     pub state_dropped: Option<StateHash>,
     /// The write that deleted them. There is no need to wait for its sync: if it is lost, the hint
     /// is delivered once more.
@@ -85,7 +85,7 @@ impl HintLog {
     pub const NO_TIME: u64 = u64::MAX;
 
     /// Opens the log in the engine of `store`, which must have the family `hints`. Reads all
-    /// markers: O(markers).
+    /// hints: O(hints).
     ///
     /// # Errors
     /// [`Error::UnknownFamily`], or the engine's failure.
@@ -98,29 +98,27 @@ impl HintLog {
         })
     }
 
-    /// Adds to `batch` the marker that `key` is held for `target` since `now_ms`, in milliseconds
+    /// Adds to `batch` the hint that `key` is held for `target` since `now_ms`, in milliseconds
     /// since the Unix epoch, or [`NO_TIME`](Self::NO_TIME). The batch must be the one that writes
-    /// the state under the key's lock: the `markers` of a put or join, or the batch of a
+    /// the state under the key's lock: the `hints` of a put or join, or the batch of a
     /// [`LockedUpdate`](dynamokv_storage::LockedUpdate). One look-up.
     ///
     /// Wake the delivery afterwards; [`take_marked`](Self::take_marked) returns the targets.
     pub fn mark(&self, batch: &mut Batch, key: &ObjectKey, target: NodeId, now_ms: u64) {
         // If the look-up fails, the key is counted twice.
-        let known = self.marker_of(key, target).ok().flatten();
+        let known = self.hint_of(key, target).ok().flatten();
         let (stored, since_ms) = match known {
             // Written again: a deletion that failed may still be on the disk.
-            Some(since_ms) => (marker::encode(target, key), since_ms),
+            Some(since_ms) => (hint::encode(target, key), since_ms),
             None => {
                 let slice = Slice::of(key.token());
                 match self.index.add_key(target, slice, now_ms) {
-                    MarkerKind::Key => (marker::encode(target, key), now_ms),
-                    MarkerKind::Slice { since_ms } => {
-                        (marker::encode_slice(target, slice), since_ms)
-                    }
+                    HintKind::Key => (hint::encode(target, key), now_ms),
+                    HintKind::Slice { since_ms } => (hint::encode_slice(target, slice), since_ms),
                 }
             }
         };
-        batch.put(&Family::HINTS, stored, marker::encode_value(since_ms));
+        batch.put(&Family::HINTS, stored, hint::encode_value(since_ms));
         self.marked.lock().insert(target);
     }
 
@@ -140,7 +138,7 @@ impl HintLog {
 
     /// Returns the targets that were marked since the last call, for
     /// [`Delivery::on_marked`](crate::Delivery::on_marked). The first call returns all targets with
-    /// markers found at the opening too.
+    /// hints found at the opening too.
     pub fn take_marked(&self) -> Vec<NodeId> {
         std::mem::take(&mut *self.marked.lock())
             .into_iter()
@@ -152,8 +150,8 @@ impl HintLog {
         self.index.targets()
     }
 
-    /// Returns whether `key` has a marker of its own for any target. One look-up for each target
-    /// that has such markers.
+    /// Returns whether `key` has a hint of its own for any target. One look-up for each target
+    /// that has such hints.
     ///
     /// # Errors
     /// The engine's failure.
@@ -161,12 +159,12 @@ impl HintLog {
         self.is_marked_except(key, None)
     }
 
-    /// Returns whether `key` has a marker of its own for `target`. At most one look-up.
+    /// Returns whether `key` has a hint of its own for `target`. At most one look-up.
     ///
     /// # Errors
     /// The engine's failure.
     pub fn is_marked_for(&self, key: &ObjectKey, target: NodeId) -> Result<bool> {
-        self.has_marker(key, target)
+        self.has_hint(key, target)
     }
 
     /// Returns whether `key` is held for `target`, by itself or within a slice. Costs as much as
@@ -201,28 +199,28 @@ impl HintLog {
         if !self.index.may_have_key_hints(target) {
             return Ok(false);
         }
-        let range = marker::Range::within(target, tokens);
+        let range = hint::Range::within(target, tokens);
         let snapshot = self.store.engine().snapshot();
         for found in snapshot.range(&Family::HINTS, range.bounds())? {
             let (stored, _) = found?;
-            if !matches!(marker::marked(&stored), Some(Marked::Slice(_))) {
+            if !matches!(hint::marked(&stored), Some(Marked::Slice(_))) {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    /// What is held for `target`. Reads all its markers: O(hints).
+    /// What is held for `target`. Reads all its hints: O(hints).
     ///
     /// # Errors
     /// The engine's failure.
     pub fn held(&self, target: NodeId) -> Result<Held> {
-        let range = marker::Range::of(target, None);
+        let range = hint::Range::of(target, None);
         let snapshot = self.store.engine().snapshot();
         let mut hints = 0;
         for found in snapshot.range(&Family::HINTS, range.bounds())? {
             let (stored, _) = found?;
-            hints += u64::from(!matches!(marker::marked(&stored), Some(Marked::Slice(_))));
+            hints += u64::from(!matches!(hint::marked(&stored), Some(Marked::Slice(_))));
         }
         Ok(Held {
             hints,
@@ -243,9 +241,9 @@ impl HintLog {
     }
 
     /// Releases a hint after `target` acknowledged, synced, the state with the hash `acknowledged`.
-    /// If that is still the state of `key`, its marker is deleted. The state is deleted too, unless
+    /// If that is still the state of `key`, its hint is deleted. The state is deleted too, unless
     /// the key is held for another target or `keeps` returns true because this node owns the key in
-    /// the current or the next ring. Does nothing if there is no marker.
+    /// the current or the next ring. Does nothing if there is no hint.
     ///
     /// `keeps` is called under the key's lock and must not use the store. It must look at the rings
     /// of that moment: then a copy that this node accepts as an owner meanwhile is never deleted,
@@ -261,13 +259,13 @@ impl HintLog {
         keeps: impl Fn(&ObjectKey) -> bool,
     ) -> Result<Released> {
         let updated = self.store.update_locked(key, |state, update| {
-            if has_changed(state, acknowledged) || !self.has_marker(key, target)? {
+            if has_changed(state, acknowledged) || !self.has_hint(key, target)? {
                 return Ok(false);
             }
 
             update
                 .batch()
-                .delete(&Family::HINTS, marker::encode(target, key));
+                .delete(&Family::HINTS, hint::encode(target, key));
 
             // The state goes too, unless this node keeps the key or holds it for another node.
             let is_last = !keeps(key)
@@ -279,19 +277,19 @@ impl HintLog {
             Ok::<bool, Error>(true)
         })?;
 
-        let marker_removed = updated.output?;
-        if marker_removed {
+        let hint_removed = updated.output?;
+        if hint_removed {
             self.index.remove_key(target);
         }
         Ok(Released {
-            marker_removed,
+            hint_removed,
             state_dropped: updated.dropped,
             seq: updated.seq,
         })
     }
 
     /// As [`release`](Self::release), for a key that `target` acknowledged as part of a slice,
-    /// whose marker stays. Returns whether the state is still the acknowledged one.
+    /// whose hint stays. Returns whether the state is still the acknowledged one.
     pub(crate) fn release_in_slice(
         &self,
         key: &ObjectKey,
@@ -303,10 +301,10 @@ impl HintLog {
             if has_changed(state, acknowledged) {
                 return Ok(false);
             }
-            // If the key has a marker of its own, the pass over those markers deletes the state.
+            // If the key has a hint of its own, the pass over those hints deletes the state.
             let is_last = !keeps(key)
                 && !self.is_held_except(key, Some(target))?
-                && !self.has_marker(key, target)?;
+                && !self.has_hint(key, target)?;
             if is_last {
                 update.drop_record();
             }
@@ -315,21 +313,21 @@ impl HintLog {
         updated.output
     }
 
-    /// Deletes the marker of a slice after every object was delivered, unless a key in it was
+    /// Deletes the hint of a slice after every object was delivered, unless a key in it was
     /// marked meanwhile. Returns whether the slice is done.
     pub(crate) fn release_slice(&self, target: NodeId, slice: Slice) -> Result<bool> {
         self.index.end_slice(target, slice, || {
             let mut batch = Batch::new();
-            batch.delete(&Family::HINTS, marker::encode_slice(target, slice));
+            batch.delete(&Family::HINTS, hint::encode_slice(target, slice));
             self.store.write(batch).map(drop)
         })
     }
 
-    /// Returns whether `key` has a marker of its own for a target other than `except`.
+    /// Returns whether `key` has a hint of its own for a target other than `except`.
     fn is_marked_except(&self, key: &ObjectKey, except: Option<NodeId>) -> Result<bool> {
         let targets = self.index.targets_with_key_hints();
         for target in targets.into_iter().filter(|target| Some(*target) != except) {
-            if self.has_marker(key, target)? {
+            if self.has_hint(key, target)? {
                 return Ok(true);
             }
         }
@@ -341,18 +339,18 @@ impl HintLog {
             || self.is_marked_except(key, except)?)
     }
 
-    pub(crate) fn has_marker(&self, key: &ObjectKey, target: NodeId) -> Result<bool> {
-        Ok(self.marker_of(key, target)?.is_some())
+    pub(crate) fn has_hint(&self, key: &ObjectKey, target: NodeId) -> Result<bool> {
+        Ok(self.hint_of(key, target)?.is_some())
     }
 
-    /// The time in the key's own marker for `target`.
-    fn marker_of(&self, key: &ObjectKey, target: NodeId) -> Result<Option<u64>> {
+    /// The time in the key's own hint for `target`.
+    fn hint_of(&self, key: &ObjectKey, target: NodeId) -> Result<Option<u64>> {
         if !self.index.may_have_key_hints(target) {
             return Ok(None);
         }
-        let stored = marker::encode(target, key);
+        let stored = hint::encode(target, key);
         let found = self.store.engine().get(&Family::HINTS, &stored)?;
-        Ok(found.map(|value| marker::since_ms(&value)))
+        Ok(found.map(|value| hint::since_ms(&value)))
     }
 }
 

@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{Error, Family, ObjectKey, Result, State, StateHash};
 
-use crate::marker::{self, Marked};
+use crate::hint::{self, Marked};
 use crate::{Delivered, DeliveryJob, Entry, HintCursor, HintLog, Page, Slice};
 
 /// Limits of one page of hints.
@@ -73,8 +73,8 @@ impl Pending {
         &self.hints
     }
 
-    /// Number of objects that were not sent because the record or the marker is unreadable. Their
-    /// markers stay, since another replica may still repair the record.
+    /// Number of objects that were not sent because the record or the hint is unreadable. Their
+    /// hints stay, since another replica may still repair the record.
     pub fn damaged(&self) -> usize {
         self.damaged
     }
@@ -124,7 +124,7 @@ impl HintLog {
     }
 
     /// Reads the key hints of `target` after `after`, in key order, each with the current state of
-    /// its key. Markers without a state are deleted on the way.
+    /// its key. Hints without a state are deleted on the way.
     ///
     /// # Errors
     /// As [`batch`](Self::batch).
@@ -137,14 +137,14 @@ impl HintLog {
         Ok(self.read(target, after, limits)?.0)
     }
 
-    /// As [`page`](Self::page); also returns the time of the oldest marker read.
+    /// As [`page`](Self::page); also returns the time of the oldest hint read.
     fn read(
         &self,
         target: NodeId,
         after: Option<&ObjectKey>,
         limits: &PageLimits,
     ) -> Result<(HintPage, Option<u64>)> {
-        let range = marker::Range::of(target, after);
+        let range = hint::Range::of(target, after);
         let snapshot = self.store.engine().snapshot();
         let mut page = Page::default();
         let mut pending = Pending::new(target);
@@ -155,11 +155,11 @@ impl HintLog {
         let mut last: Option<ObjectKey> = None;
         for found in snapshot.range(&Family::HINTS, range.bounds())? {
             let (stored, value) = found?;
-            let key = match marker::marked(&stored) {
+            let key = match hint::marked(&stored) {
                 Some(Marked::Key(key)) => key,
                 Some(Marked::Slice(_)) => continue,
                 None => {
-                    tracing::error!(%target, marker = ?stored, "unreadable hint");
+                    tracing::error!(%target, hint = ?stored, "unreadable hint");
                     pending.damaged += 1;
                     continue;
                 }
@@ -170,7 +170,7 @@ impl HintLog {
                 break;
             }
 
-            let since_ms = marker::since_ms(&value);
+            let since_ms = hint::since_ms(&value);
             oldest_ms = oldest_ms.into_iter().chain([since_ms]).min();
             if limits
                 .held_before_ms
@@ -295,7 +295,7 @@ impl HintLog {
 
     /// Processes the answer to a page. `accepted` says for each object, in order, whether the
     /// target has it durably; a missing entry counts as no. Each accepted hint is
-    /// [released](Self::release), and the marker of a slice with the last page of the slice if
+    /// [released](Self::release), and the hint of a slice with the last page of the slice if
     /// every object was delivered.
     ///
     /// # Errors
@@ -317,7 +317,7 @@ impl HintLog {
             .iter()
             .zip(accepted.iter().chain(iter::repeat(&false)));
 
-        // The marker of a slice goes only after its last portion, and if no object was left.
+        // The hint of a slice goes only after its last portion, and if no object was left.
         for Portion {
             slice,
             objects,
@@ -341,31 +341,31 @@ impl HintLog {
             }
         }
 
-        // A page without portions has hints with a marker for each key.
+        // A page without portions has hints with a hint for each key.
         for ((key, hash), accepted) in hints {
             let released = *accepted
                 && intact(self.release(key, target, *hash, &keeps))?
-                    .is_some_and(|released| released.marker_removed);
+                    .is_some_and(|released| released.hint_removed);
             outcome.count(released);
         }
 
         Ok(outcome)
     }
 
-    /// The state of a marked key. If there is none, the marker is deleted.
+    /// The state of a marked key. If there is none, the hint is deleted.
     fn present(&self, key: &ObjectKey, target: NodeId) -> Result<Option<(State, StateHash)>> {
         let mut is_marked = false;
         let updated = self.store.update_locked(key, |state, update| {
             if let Some((state, hash)) = state {
                 return Ok(Some((state.clone(), hash)));
             }
-            // Deleting the marker loses nothing: the state is gone because another receiver has
+            // Deleting the hint loses nothing: the state is gone because another receiver has
             // acknowledged it.
-            is_marked = self.has_marker(key, target)?;
+            is_marked = self.has_hint(key, target)?;
             if is_marked {
                 update
                     .batch()
-                    .delete(&Family::HINTS, marker::encode(target, key));
+                    .delete(&Family::HINTS, hint::encode(target, key));
             }
             Ok::<_, Error>(None)
         })?;

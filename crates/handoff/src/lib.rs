@@ -7,11 +7,11 @@ mod gained_partition;
 #[cfg(test)]
 #[allow(unreachable_pub)]
 mod golden;
+mod hint;
 mod hint_cursor;
 mod hint_index;
 mod hint_log;
 mod hint_page;
-mod marker;
 pub mod message;
 mod position;
 mod rate;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use dynamokv_ring::{Token, TokenRange};
 
-/// One of 1,024 equal token ranges. Once a target has too many hints for one marker a key, a marker
+/// One of 1,024 equal token ranges. Once a target has too many hints for one hint a key, a hint
 /// stands for all keys of a slice. With at most 1,024 partitions, each slice lies within one
 /// partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -50,7 +50,7 @@ pub enum ReplicaAnswer {
 pub struct ReplicaState {
     /// Its state; empty if the replica does not know the key.
     pub state: State,
-    /// Whether the replica holds the key for another node, so that a hint marker exists.
+    /// Whether the replica holds the key for another node, so that a hint exists.
     pub marked: bool,
 }
 

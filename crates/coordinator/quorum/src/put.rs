@@ -9,7 +9,7 @@
 //! 3. The client is answered once W slots of each ring count, or that has become impossible, or its
 //!    time is over. Nothing is undone, so a write that has failed may still have copies.
 //! 4. The write goes on for the empty slots. If a slot runs out of nodes or time, this node keeps a
-//!    hint for its owner (a *marker*), which does not count.
+//!    hint for its owner (a *hint*), which does not count.
 //!
 //! Each ring gets its fallbacks by itself. So a node that has stored its copy for one ring may be
 //! asked again, to hold it as a hint for the other. It never has two open requests.
@@ -46,7 +46,7 @@ pub enum PutAction {
     },
     /// No node is left to hold the copy for `target`: store the value on this node, with a hint. It
     /// does not count towards W.
-    KeepMarker {
+    KeepHint {
         /// The replica that lacks the write.
         target: NodeId,
     },
@@ -213,12 +213,12 @@ impl PutOp {
         self.respond();
     }
 
-    /// Reports that the time is over. Each slot without a copy gets a marker on this node.
+    /// Reports that the time is over. Each slot without a copy gets a hint on this node.
     pub fn on_deadline(&mut self) {
         self.respond();
         for at in 0..self.slots.len() {
             if !self.slots[at].copied() {
-                self.keep_marker(at);
+                self.keep_hint(at);
             }
         }
         self.ended = true;
@@ -235,14 +235,14 @@ impl PutOp {
     }
 
     /// Returns whether the write is finished: the client has its answer, and every slot has a copy,
-    /// a marker, or no open request.
+    /// a hint, or no open request.
     pub fn is_finished(&self) -> bool {
         self.ended
             || (self.responded
                 && self
                     .slots
                     .iter()
-                    .all(|slot| slot.copied() || slot.marker_kept || !slot.pending()))
+                    .all(|slot| slot.copied() || slot.hint_kept || !slot.pending()))
     }
 
     fn ask(&mut self, at: usize, to: NodeId, sets: Sets) {
@@ -262,7 +262,7 @@ impl PutOp {
 
             self.ask_fallbacks(at, lacking);
             if !self.slots[at].pending() && !self.slots[at].copied() {
-                self.keep_marker(at);
+                self.keep_hint(at);
             }
         }
     }
@@ -322,16 +322,16 @@ impl PutOp {
             .fold(allowed, |free, request| free & !request.sets)
     }
 
-    fn keep_marker(&mut self, at: usize) {
+    fn keep_hint(&mut self, at: usize) {
         let slot = &mut self.slots[at];
-        let local_marker = self.local == LocalRole::HoldsFor(slot.owner);
-        if slot.owner == self.me || slot.marker_kept || local_marker {
+        let local_hint = self.local == LocalRole::HoldsFor(slot.owner);
+        if slot.owner == self.me || slot.hint_kept || local_hint {
             return;
         }
 
-        slot.marker_kept = true;
+        slot.hint_kept = true;
         self.actions
-            .push_back(PutAction::KeepMarker { target: slot.owner });
+            .push_back(PutAction::KeepHint { target: slot.owner });
     }
 
     /// Answers the client if W is reached, or cannot be reached any more.

@@ -529,7 +529,7 @@ async fn a_replica_without_an_answer_gets_a_hint() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_sync_of_a_marker_does_not_outlast_the_deadline() {
+async fn a_slow_sync_of_a_hint_does_not_outlast_the_deadline() {
     // No node ever syncs here.
     let disk = |_| -> Arc<dyn Engine> { Arc::new(FaultEngine::new(Family::CLUSTER)) };
     let cluster = Cluster::on(disk, 5, &Config::default(), SyncMode::Manual);

@@ -20,13 +20,13 @@ use dynamokv_storage::{
 use dynamokv_vclock::CausalContext;
 use parking_lot::Mutex;
 
-pub struct Markers;
+pub struct Hints;
 
-impl HintSink for Markers {
+impl HintSink for Hints {
     fn mark(&self, batch: &mut Batch, key: &ObjectKey, target: NodeId) {
-        let mut marker = target.0.to_be_bytes().to_vec();
-        marker.extend_from_slice(&key.encode());
-        batch.put(&Family::HINTS, marker, Vec::new());
+        let mut hint = target.0.to_be_bytes().to_vec();
+        hint.extend_from_slice(&key.encode());
+        batch.put(&Family::HINTS, hint, Vec::new());
     }
 
     fn is_marked(&self, _: &ObjectKey) -> Result<bool, dynamokv_storage::Error> {
@@ -81,8 +81,8 @@ pub enum Fault {
     Reset,
 }
 
-type TestReplica = Replica<Seat, Markers>;
-pub type TestCoordinator = Coordinator<Seat, Net, Markers>;
+type TestReplica = Replica<Seat, Hints>;
+pub type TestCoordinator = Coordinator<Seat, Net, Hints>;
 
 #[derive(Default)]
 pub struct Net {
@@ -241,7 +241,7 @@ impl Cluster {
                 ..StoreOptions::new(me.0, me.0)
             };
             let store = ObjectStore::open(disk_of(me), options).unwrap();
-            let replica = Arc::new(Replica::new(store, Arc::clone(&seat), Arc::new(Markers)));
+            let replica = Arc::new(Replica::new(store, Arc::clone(&seat), Arc::new(Hints)));
             let coordinator = Coordinator::with_pause_detector(
                 config.clone(),
                 Arc::clone(&seat),
@@ -282,13 +282,13 @@ impl Cluster {
         self.net.replica(node)
     }
 
-    /// Returns whether `holder` has a durable hint marker of the key for `target`.
+    /// Returns whether `holder` has a durable hint of the key for `target`.
     pub fn holds_for(&self, holder: NodeId, name: &str, target: NodeId) -> bool {
-        let mut marker = target.0.to_be_bytes().to_vec();
-        marker.extend_from_slice(&key(name).encode());
+        let mut hint = target.0.to_be_bytes().to_vec();
+        hint.extend_from_slice(&key(name).encode());
         let replica = self.replica(holder);
         let engine = replica.store().engine();
-        engine.get(&Family::HINTS, &marker).unwrap().is_some()
+        engine.get(&Family::HINTS, &hint).unwrap().is_some()
     }
 
     /// Number of copies that replicas sent in answers since the last call.

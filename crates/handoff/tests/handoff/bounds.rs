@@ -1,4 +1,4 @@
-//! Bounds: the number of markers for each target, and the age of hints.
+//! Bounds: the number of hints for each target, and the age of hints.
 
 use std::sync::mpsc;
 
@@ -12,8 +12,8 @@ use crate::support::*;
 const AWAY: NodeId = NodeId(2);
 const ALSO_AWAY: NodeId = NodeId(3);
 
-/// Number of markers on the disk, for keys and slices.
-fn markers(holder: &Holder) -> usize {
+/// Number of hints on the disk, for keys and slices.
+fn hints(holder: &Holder) -> usize {
     let snapshot = holder.disk.snapshot();
     let everything = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
     snapshot.range(&Family::HINTS, everything).unwrap().count()
@@ -40,21 +40,21 @@ fn beyond_the_limit_slices_are_held_and_everything_is_delivered_after_a_restart(
     let holder = with_hints(300, 10).crash_keeping(0);
     let held = holder.log.held(AWAY).unwrap();
     assert_eq!(held.hints, 10);
-    assert!(held.slices > 200 && markers(&holder) == 10 + held.slices);
+    assert!(held.slices > 200 && hints(&holder) == 10 + held.slices);
     let mut sent = holder.deliver(AWAY, None);
     sent.sort();
     let mut all: Vec<ObjectKey> = (0..300).map(numbered).collect();
     all.sort();
     assert_eq!(sent, all);
     assert!(holder.log.held(AWAY).unwrap().is_empty());
-    assert_eq!(markers(&holder), 0);
+    assert_eq!(hints(&holder), 0);
     for key in all {
         assert_eq!(holder.store.get(&key).unwrap(), None, "{key} is deleted");
     }
 }
 
 #[test]
-fn marking_a_key_again_adds_no_marker() {
+fn marking_a_key_again_adds_no_hint() {
     let holder = with_hints(3, 3);
     holder.hint(&numbered(1), &write(2, "w"), AWAY);
     let held = holder.log.held(AWAY).unwrap();
@@ -236,10 +236,10 @@ fn a_write_in_progress_survives_a_delivery_that_overtakes_it() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// However many keys are held, the number of markers stays within the bound and the number of
+    /// However many keys are held, the number of hints stays within the bound and the number of
     /// slices.
     #[test]
-    fn markers_are_bounded(
+    fn hints_are_bounded(
         keys in prop::collection::vec(0_usize..5_000, 1..200),
         hints_max in 1_u64..50,
     ) {
@@ -249,7 +249,7 @@ proptest! {
         }
         let held = holder.log.held(AWAY).unwrap();
         prop_assert!(held.hints <= hints_max && held.slices <= Slice::COUNT);
-        prop_assert_eq!(markers(&holder), held.hints as usize + held.slices);
+        prop_assert_eq!(hints(&holder), held.hints as usize + held.slices);
         for key in keys {
             prop_assert!(holder.log.is_held_for(&numbered(key), AWAY).unwrap());
         }

@@ -181,7 +181,7 @@ fn a_hint_added_during_a_pass_is_found_by_the_next_one() {
 }
 
 #[test]
-fn a_marker_that_became_visible_after_the_look_for_it_is_found() {
+fn a_hint_that_became_visible_after_the_look_for_it_is_found() {
     let now = Instant::now();
     let mut delivery = for_live(&[A], config());
     delivery.poll(now);

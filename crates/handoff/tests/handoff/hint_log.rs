@@ -1,4 +1,4 @@
-//! The hint log: markers, pages, releases.
+//! The hint log: hints, pages, releases.
 
 use dynamokv_handoff::{Entry, HintPage, Slice};
 use dynamokv_ring::{NodeId, Token, TokenRange};
@@ -94,7 +94,7 @@ fn several_hints_for_a_key_become_one_delivery() {
 }
 
 #[test]
-fn a_marker_stays_if_the_state_is_not_the_acknowledged_one() {
+fn a_hint_stays_if_the_state_is_not_the_acknowledged_one() {
     let holder = Holder::new();
     holder.hint(&key("a"), &write(1, "1"), AWAY);
     let batch = holder.all(AWAY);
@@ -105,7 +105,7 @@ fn a_marker_stays_if_the_state_is_not_the_acknowledged_one() {
 }
 
 #[test]
-fn the_state_is_deleted_with_the_last_marker() {
+fn the_state_is_deleted_with_the_last_hint() {
     let holder = Holder::new();
     let a = key("a");
     holder.hint(&a, &write(1, "1"), AWAY);
@@ -113,12 +113,12 @@ fn the_state_is_deleted_with_the_last_marker() {
     let hash = hash_of(&holder, &a);
 
     let first = holder.log.release(&a, AWAY, hash, FOREIGN).unwrap();
-    assert!(first.marker_removed);
+    assert!(first.hint_removed);
     assert_eq!(first.state_dropped, None);
     assert!(holder.log.is_marked(&a).unwrap());
 
     let last = holder.log.release(&a, ALSO_AWAY, hash, FOREIGN).unwrap();
-    assert!(last.marker_removed);
+    assert!(last.hint_removed);
     assert_eq!(last.state_dropped, Some(hash));
     assert!(!holder.log.is_marked(&a).unwrap());
     assert_eq!(holder.store.get(&a).unwrap(), None);
@@ -131,13 +131,13 @@ fn the_state_of_an_owned_key_stays() {
     holder.hint(&a, &write(1, "1"), AWAY);
     let hash = hash_of(&holder, &a);
     let released = holder.log.release(&a, AWAY, hash, OWNED).unwrap();
-    assert!(released.marker_removed);
+    assert!(released.hint_removed);
     assert_eq!(released.state_dropped, None);
     assert_eq!(holder.store.get(&a).unwrap(), Some(write(1, "1")));
 
-    // A second answer to the same delivery finds no marker and must not touch the state.
+    // A second answer to the same delivery finds no hint and must not touch the state.
     let again = holder.log.release(&a, AWAY, hash, FOREIGN).unwrap();
-    assert!(!again.marker_removed);
+    assert!(!again.hint_removed);
     assert_eq!(holder.store.get(&a).unwrap(), Some(write(1, "1")));
 }
 
@@ -160,7 +160,7 @@ fn a_failed_write_releases_nothing() {
 }
 
 #[test]
-fn a_marker_whose_state_is_gone_is_removed() {
+fn a_hint_whose_state_is_gone_is_removed() {
     let holder = Holder::new();
     let a = key("a");
     holder.hint(&a, &write(1, "1"), AWAY);
@@ -173,7 +173,7 @@ fn a_marker_whose_state_is_gone_is_removed() {
 }
 
 #[test]
-fn a_damaged_record_keeps_its_marker_and_does_not_hold_up_the_others() {
+fn a_damaged_record_keeps_its_hint_and_does_not_hold_up_the_others() {
     let holder = Holder::new();
     for name in ["a", "b", "c"] {
         holder.hint(&key(name), &write(1, name), AWAY);
@@ -194,7 +194,7 @@ fn a_damaged_record_keeps_its_marker_and_does_not_hold_up_the_others() {
 }
 
 #[test]
-fn a_record_that_is_damaged_after_it_was_sent_keeps_its_marker() {
+fn a_record_that_is_damaged_after_it_was_sent_keeps_its_hint() {
     let holder = Holder::new();
     holder.hint(&key("a"), &write(1, "1"), AWAY);
     let batch = holder.all(AWAY);
@@ -204,7 +204,7 @@ fn a_record_that_is_damaged_after_it_was_sent_keeps_its_marker() {
 }
 
 #[test]
-fn unreadable_markers_are_reported_and_left_alone() {
+fn unreadable_hints_are_reported_and_left_alone() {
     let holder = Holder::new();
     let mut batch = Batch::new();
     batch.put(&Family::HINTS, "short", "");
@@ -247,7 +247,7 @@ fn targets_are_found_again_at_both_ends_of_the_ids() {
 }
 
 #[test]
-fn without_hints_no_marker_is_looked_up() {
+fn without_hints_no_hint_is_looked_up() {
     let holder = Holder::new();
     let a = key("a");
     let b = key("b");

@@ -294,12 +294,12 @@ impl World {
             .for_each(|target| self.delivery.on_up(*target));
     }
 
-    /// Each acknowledged hint is at its target, or here with a marker; and each marker is found.
+    /// Each acknowledged hint is at its target, or here with a hint; and each hint is found.
     fn check_nothing_is_lost(&self) {
         for (key, target) in (0..KEYS).flat_map(|key| TARGETS.map(|target| (nth_key(key), target)))
         {
-            let marker = [&target.0.to_be_bytes()[..], &key.encode()].concat();
-            let is_there = self.holder.disk.get(&Family::HINTS, &marker).unwrap();
+            let hint = [&target.0.to_be_bytes()[..], &key.encode()].concat();
+            let is_there = self.holder.disk.get(&Family::HINTS, &hint).unwrap();
             let is_found = self.holder.log.is_marked_for(&key, target).unwrap();
             assert_eq!(is_found, is_there.is_some(), "{key} for {target}");
         }
@@ -374,7 +374,7 @@ proptest! {
         prop_assert!(!world.holds());
     }
 
-    /// States that were held for other nodes only are deleted with the last marker; owned states
+    /// States that were held for other nodes only are deleted with the last hint; owned states
     /// stay.
     #[test]
     fn after_all_deliveries_the_holder_has_what_it_owns_and_nothing_else(

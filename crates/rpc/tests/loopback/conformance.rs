@@ -29,9 +29,9 @@ impl Membership for Alone {
 }
 
 #[derive(Default)]
-pub(crate) struct Markers(Mutex<BTreeSet<ObjectKey>>);
+pub(crate) struct KeptHints(Mutex<BTreeSet<ObjectKey>>);
 
-impl HintSink for Markers {
+impl HintSink for KeptHints {
     fn mark(&self, _: &mut Batch, key: &ObjectKey, _: NodeId) {
         self.0.lock().insert(key.clone());
     }

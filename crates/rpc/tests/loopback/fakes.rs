@@ -24,7 +24,7 @@ use dynamokv_vclock::{ActorId, Dot, Epoch, HybridTime};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::conformance::{Alone, Markers};
+use crate::conformance::{Alone, KeptHints};
 
 pub(crate) const NODE: NodeId = NodeId(7);
 
@@ -239,7 +239,7 @@ pub(crate) enum Received {
 /// Returns the configured results.
 pub(crate) struct FakePeer {
     /// Answers reads and writes in place of the configured results.
-    pub(crate) replica: Option<Arc<Replica<Alone, Markers>>>,
+    pub(crate) replica: Option<Arc<Replica<Alone, KeptHints>>>,
     pub(crate) barrier: Barrier,
     /// For copies that arrive together.
     pub(crate) put_barrier: Barrier,

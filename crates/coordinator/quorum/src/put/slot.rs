@@ -16,7 +16,7 @@ pub(super) struct Slot {
     /// The requests for this copy: to the owner, its fallbacks, or both.
     pub(super) asked: SmallVec<Request, 1>,
     /// Whether this node keeps a hint for the owner, as a last resort.
-    pub(super) marker_kept: bool,
+    pub(super) hint_kept: bool,
     /// Whether the owner has had its time, so that a `local` write waits for it no longer.
     pub(super) is_late: bool,
 }
@@ -42,7 +42,7 @@ impl Slot {
             owner,
             sets,
             asked: SmallVec::new(),
-            marker_kept: false,
+            hint_kept: false,
             is_late: false,
         }
     }

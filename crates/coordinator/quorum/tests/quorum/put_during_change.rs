@@ -45,7 +45,7 @@ fn write(
                     open.push_back(to);
                 }
                 PutAction::Respond(verdict) => return verdict.applied.then_some(copies),
-                PutAction::KeepMarker { .. } => {}
+                PutAction::KeepHint { .. } => {}
             }
         }
 

@@ -26,7 +26,7 @@ struct World {
     asked: BTreeSet<NodeId>,
     /// Durable copies: node -> the owner that it stands for.
     copies: BTreeMap<NodeId, NodeId>,
-    markers: BTreeSet<NodeId>,
+    hints: BTreeSet<NodeId>,
     verdict: Option<PutVerdict>,
     slow_left: bool,
     deadline_left: bool,
@@ -42,7 +42,7 @@ impl World {
             outstanding: BTreeMap::new(),
             asked: BTreeSet::from([plan.me]),
             copies: BTreeMap::new(),
-            markers: BTreeSet::new(),
+            hints: BTreeSet::new(),
             verdict: None,
             slow_left: true,
             deadline_left: true,
@@ -51,7 +51,7 @@ impl World {
         let stands_for = match plan.local {
             LocalRole::Owner => plan.me,
             LocalRole::HoldsFor(owner) => {
-                world.markers.insert(owner);
+                world.hints.insert(owner);
                 owner
             }
         };
@@ -82,11 +82,11 @@ impl World {
                     assert!(self.asked.insert(to), "{to} is asked twice");
                     self.outstanding.insert(to, hint_for.unwrap_or(to));
                 }
-                PutAction::KeepMarker { target } => {
+                PutAction::KeepHint { target } => {
                     assert_ne!(target, self.me);
                     assert!(
-                        self.markers.insert(target),
-                        "the marker for {target} is kept twice"
+                        self.hints.insert(target),
+                        "the hint for {target} is kept twice"
                     );
                 }
                 PutAction::Respond(verdict) => {
@@ -129,7 +129,7 @@ impl World {
         {
             let covered = self.copies.values().any(|covered| covered == owner);
             assert!(
-                covered || self.markers.contains(owner),
+                covered || self.hints.contains(owner),
                 "{owner} is forgotten"
             );
         }
@@ -262,17 +262,17 @@ fn with_two_of_three_nodes_down_w2_is_not_reached_on_one_machine() {
     op.start();
     op.on_local(Ok(()));
     let mut verdicts = Vec::new();
-    let mut markers = Vec::new();
+    let mut hints = Vec::new();
     while let Some(action) = op.poll_action() {
         match action {
             PutAction::Respond(verdict) => verdicts.push(verdict.applied),
-            PutAction::KeepMarker { target } => markers.push(target),
+            PutAction::KeepHint { target } => hints.push(target),
             PutAction::Send { to, .. } => panic!("{to} is down"),
         }
     }
     assert_eq!(verdicts, [false]);
     assert_eq!(
-        markers,
+        hints,
         [node(2), node(3)],
         "both are told of the write later"
     );

@@ -76,7 +76,7 @@ fn writes(
     loop {
         match put.poll_action().unwrap() {
             PutAction::Send { to, .. } => put.on_reply(to, stored(to)),
-            PutAction::KeepMarker { .. } => {}
+            PutAction::KeepHint { .. } => {}
             PutAction::Respond(verdict) => return verdict.applied,
         }
     }

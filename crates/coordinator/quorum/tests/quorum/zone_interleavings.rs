@@ -194,7 +194,7 @@ fn drain(op: &mut PutOp, seen: &mut Observed) -> Option<bool> {
                 assert_eq!(seen.open.insert(to, hint_for.unwrap_or(to)), None);
             }
             PutAction::Respond(verdict) => applied = Some(verdict.applied),
-            PutAction::KeepMarker { .. } => {}
+            PutAction::KeepHint { .. } => {}
         }
     }
     applied

@@ -106,7 +106,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             let may_succeed = attempts.wait(&*self.shared.membership, &miss).await;
 
             // The new attempt stores this node's copy again: under a newer view it may have become
-            // a hint, which needs its marker.
+            // a hint, which needs its hint.
             let again = may_succeed.then(|| self.begin_writes(1));
             let again = again.and_then(|mut writes| writes.push(put, None).ok().map(|()| writes));
             let Some(writes) = again else {

@@ -144,7 +144,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                     };
                     effects.ask(slot, to, request, self.copies_deadline);
                 }
-                PutAction::KeepMarker { target } => {
+                PutAction::KeepHint { target } => {
                     let key = put.key.clone();
                     let value = put.value.clone();
                     let kept = effects.shared.replica.keep(Some(target), key, value);

@@ -50,7 +50,7 @@ impl ObjectStore {
     /// since replicas could not converge otherwise.
     ///
     /// If it has a dot of this node that the node does not know, the key's position becomes void.
-    /// Nothing is written if the state does not change and `markers` adds nothing.
+    /// Nothing is written if the state does not change and `hints` adds nothing.
     ///
     /// # Errors
     /// [`Error::MemoryFull`], [`Error::Closed`], [`Error::Poisoned`] or
@@ -59,13 +59,13 @@ impl ObjectStore {
         &self,
         key: &ObjectKey,
         incoming: impl Into<Incoming<'a>>,
-        markers: impl FnOnce(&mut Batch),
+        hints: impl FnOnce(&mut Batch),
     ) -> Result<Joined> {
         let _lock = self.stripes.lock(key.token());
         self.refuse_if_closed()?;
         let mut batch = Batch::new();
         let join = self.stage_join(&mut batch, key, incoming.into())?;
-        markers(batch.set_claim(join.claim));
+        hints(batch.set_claim(join.claim));
         let seq = self.note_written(join.staged, self.write_some(batch))?;
         self.notify_observer(join.change);
         self.notify_resized(key, join.usage_before, join.usage_after);

@@ -53,7 +53,7 @@ impl ObjectStore {
     }
 
     /// Deletes every record in `range`, with states and positions, after the data was moved to
-    /// other nodes. `markers` adds operations on other families to the same atomic batch. Earlier
+    /// other nodes. `hints` adds operations on other families to the same atomic batch. Earlier
     /// pages and snapshots stay valid. The next put to a key takes a new epoch.
     ///
     /// This is one range deletion: O(1) on RocksDB, which frees the space in later compactions.
@@ -62,7 +62,7 @@ impl ObjectStore {
     /// # Errors
     /// [`Error::Closed`](crate::Error::Closed), [`Error::Poisoned`](crate::Error::Poisoned) or the
     /// engine's failure: no change is visible.
-    pub fn purge(&self, range: TokenRange, markers: impl FnOnce(&mut Batch)) -> Result<WriteSeq> {
+    pub fn purge(&self, range: TokenRange, hints: impl FnOnce(&mut Batch)) -> Result<WriteSeq> {
         let bounds = Bounds::of(range);
         let _all = self.stripes.lock_all();
         self.refuse_if_closed()?;
@@ -72,7 +72,7 @@ impl ObjectStore {
         batch.delete_range(&Family::OBJECTS, first, end);
         self.key_index
             .stage_purge(&mut batch, RecordKind::Object, range);
-        markers(&mut batch);
+        hints(&mut batch);
         self.cache.clear();
         let seq = self.drop_records(batch)?;
         self.tombstone_count.restart();

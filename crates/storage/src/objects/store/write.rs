@@ -85,7 +85,7 @@ pub(super) struct Staged {
 
 impl ObjectStore {
     /// Writes a value. It supersedes the values that the context `client` covers, and is concurrent
-    /// with all others. `markers` adds operations on other families to the same atomic batch.
+    /// with all others. `hints` adds operations on other families to the same atomic batch.
     ///
     /// One call in 16,384 blocks for a sync, to reserve a new block of epochs.
     ///
@@ -102,9 +102,9 @@ impl ObjectStore {
         key: &ObjectKey,
         value: Value,
         client: &CausalContext,
-        markers: impl FnOnce(&mut Batch),
+        hints: impl FnOnce(&mut Batch),
     ) -> Result<Applied> {
-        self.put_ordered(key, value, client, &WriteOrder::default(), markers)
+        self.put_ordered(key, value, client, &WriteOrder::default(), hints)
     }
 
     /// As [`put`](Self::put), in the given order. The stored value may have a later time than
@@ -118,9 +118,9 @@ impl ObjectStore {
         value: Value,
         client: &CausalContext,
         order: &WriteOrder,
-        markers: impl FnOnce(&mut Batch),
+        hints: impl FnOnce(&mut Batch),
     ) -> Result<Applied> {
-        self.put_ordered_if(key, value, client, order, markers, || Ok(()))
+        self.put_ordered_if(key, value, client, order, hints, || Ok(()))
     }
 
     /// As [`put_ordered`](Self::put_ordered), if `check` allows it. It is called under the key's
@@ -134,7 +134,7 @@ impl ObjectStore {
         value: Value,
         client: &CausalContext,
         order: &WriteOrder,
-        markers: impl FnOnce(&mut Batch),
+        hints: impl FnOnce(&mut Batch),
         check: impl FnOnce() -> std::result::Result<(), E>,
     ) -> std::result::Result<Applied, E> {
         #[cfg(feature = "planted-bugs")]
@@ -211,7 +211,7 @@ impl ObjectStore {
             delta = state.clone();
         }
 
-        // Stage the record and its markers. The delta shares the record's bytes if it is all of it.
+        // Stage the record and its hints. The delta shares the record's bytes if it is all of it.
         let mut batch = Batch::new();
         batch.set_claim(Removal::claim(removal, &engine_key, &state));
         let staged = self
@@ -231,7 +231,7 @@ impl ObjectStore {
         } else {
             Delta::from(delta)
         };
-        markers(&mut batch);
+        hints(&mut batch);
         if stored.damage.is_some() {
             self.replaced_damage.add(key, &mut batch);
         }
@@ -270,8 +270,8 @@ impl ObjectStore {
     /// Updates a key under its lock. `decide` gets its state, or `None` if there is no record, and
     /// sets what to write and whether to delete the record. All of it is one atomic batch.
     ///
-    /// This way a hint marker is deleted only if the state is still the acknowledged one, and a
-    /// state only with its last marker.
+    /// This way a hint is deleted only if the state is still the acknowledged one, and a
+    /// state only with its last hint.
     ///
     /// # Errors
     /// [`Error::Damaged`]: `decide` was not called. [`Error::Closed`], [`Error::Poisoned`] or the

@@ -169,7 +169,7 @@ fn a_failed_deletion_does_not_reappear_over_later_writes() {
         ("a hint", |store, delta| {
             Ok(store.join(&key("k"), delta, mark)?.seq)
         }),
-        ("a kept marker", |store, _| {
+        ("a kept hint", |store, _| {
             let settled = store.update_locked(&key("k"), |_, update| mark(update.batch()));
             Ok(settled?.seq)
         }),

@@ -271,8 +271,8 @@ fn the_put_of_an_existing_key_writes_no_entry() {
 
     let operations = || {
         let mut count = 0;
-        let markers = |batch: &mut Batch| count = batch.len();
-        let put = store.put(&key("k"), value("v"), &CausalContext::new(), markers);
+        let hints = |batch: &mut Batch| count = batch.len();
+        let put = store.put(&key("k"), value("v"), &CausalContext::new(), hints);
         put.map(|_| count).unwrap()
     };
     assert_eq!([operations(), operations()], [2, 1]);

@@ -213,7 +213,7 @@ fn oversized_values_are_refused_by_puts_with_the_limit() {
 }
 
 #[test]
-fn markers_are_written_with_the_state_even_if_it_does_not_change() {
+fn hints_are_written_with_the_state_even_if_it_does_not_change() {
     let store = open(&disk());
     let delta = foreign_delta(5, 1, "x", &CausalContext::new());
     let mark =

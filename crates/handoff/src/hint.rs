@@ -1,4 +1,4 @@
-//! Encoding of hint markers. The key of a marker is `[target, 8 bytes big-endian][encoded object
+//! Encoding of hints. The key of a hint is `[target, 8 bytes big-endian][encoded object
 //! key]` for one object, and `[target][slice, 2 bytes big-endian]` for a slice. The value is
 //! `[format version][milliseconds since the Unix epoch, 8 bytes big-endian]`, the time of the first
 //! missed write.
@@ -15,7 +15,7 @@ const VERSION: u8 = 1;
 const TARGET_BYTES: usize = 8;
 const SLICE_BYTES: usize = 2;
 
-/// What a marker stands for.
+/// What a hint stands for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Marked {
     Key(ObjectKey),
@@ -44,7 +44,7 @@ pub(crate) fn encode_value(since_ms: u64) -> Bytes {
     out.freeze()
 }
 
-/// The time since when the key is held. A marker counts whatever its value is; without a readable
+/// The time since when the key is held. A hint counts whatever its value is; without a readable
 /// time it is as new as possible. Later versions may append fields.
 pub(crate) fn since_ms(value: &Bytes) -> u64 {
     let time = value.get(1..).unwrap_or_default();
@@ -52,31 +52,31 @@ pub(crate) fn since_ms(value: &Bytes) -> u64 {
         .map_or(u64::MAX, |ms| u64::from_be_bytes(*ms))
 }
 
-/// The target of a marker. Returns `None` if the bytes are too short.
-pub(crate) fn target(marker: &Bytes) -> Option<NodeId> {
-    let (target, _) = marker.split_first_chunk::<TARGET_BYTES>()?;
+/// The target of a hint. Returns `None` if the bytes are too short.
+pub(crate) fn target(hint: &Bytes) -> Option<NodeId> {
+    let (target, _) = hint.split_first_chunk::<TARGET_BYTES>()?;
     Some(NodeId(u64::from_be_bytes(*target)))
 }
 
-/// What the marker stands for. Returns `None` if the bytes are no marker.
-pub(crate) fn marked(marker: &Bytes) -> Option<Marked> {
-    let mut held = marker.get(TARGET_BYTES..)?;
+/// What the hint stands for. Returns `None` if the bytes are no hint.
+pub(crate) fn marked(hint: &Bytes) -> Option<Marked> {
+    let mut held = hint.get(TARGET_BYTES..)?;
     if held.len() == SLICE_BYTES {
         return Slice::from_number(held.get_u16()).map(Marked::Slice);
     }
-    ObjectKey::decode(&marker.slice_ref(held))
+    ObjectKey::decode(&hint.slice_ref(held))
         .ok()
         .map(Marked::Key)
 }
 
-/// A range of markers of one target.
+/// A range of hints of one target.
 pub(crate) struct Range {
     start: Bound<Bytes>,
     end: Option<Bytes>,
 }
 
 impl Range {
-    /// The markers after that of `after`.
+    /// The hints after that of `after`.
     pub(crate) fn of(target: NodeId, after: Option<&ObjectKey>) -> Self {
         let start = match after {
             Some(key) => Bound::Excluded(encode(target, key)),
@@ -89,7 +89,7 @@ impl Range {
         }
     }
 
-    /// The markers of keys with these tokens, and of slices whose number has the same first bytes.
+    /// The hints of keys with these tokens, and of slices whose number has the same first bytes.
     pub(crate) fn within(target: NodeId, tokens: TokenRange) -> Self {
         let place = |token: Token| u128::from(target.0) << u64::BITS | u128::from(token.0);
         let stored = |place: u128| Bytes::copy_from_slice(&place.to_be_bytes());
@@ -116,7 +116,7 @@ mod tests {
     const TARGET: NodeId = NodeId(0x0102_0304_0506_0708);
 
     #[test]
-    fn the_format_of_key_markers_is_stable() {
+    fn the_format_of_key_hints_is_stable() {
         let object = ObjectKey::new("default", "milk").unwrap();
         let stored = encode(TARGET, &object);
         let mut expected = vec![1, 2, 3, 4, 5, 6, 7, 8];
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_of_slice_markers_is_stable() {
+    fn the_format_of_slice_hints_is_stable() {
         let slice = Slice::of(Token(0x8040_0000_0000_0000));
         let stored = encode_slice(TARGET, slice);
         assert_eq!(stored, [1, 2, 3, 4, 5, 6, 7, 8, 2, 1].as_slice());
@@ -141,11 +141,11 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_marker_are_recognized() {
+    fn bytes_that_are_no_hint_are_recognized() {
         assert_eq!(target(&Bytes::from_static(b"1234567")), None);
         for rest in ["", "n", "no", "no key"] {
-            let marker = Bytes::from(format!("12345678{rest}"));
-            assert_eq!((target(&marker).is_some(), marked(&marker)), (true, None));
+            let hint = Bytes::from(format!("12345678{rest}"));
+            assert_eq!((target(&hint).is_some(), marked(&hint)), (true, None));
         }
     }
 }
