@@ -5,8 +5,8 @@ use dynamokv_coordinator::{Fence, ReplicaError, View};
 use futures_util::future::BoxFuture;
 use prost::Message;
 
+use super::hash_request::{Flags, HashRequest};
 use super::item_scan::scan_for_repair;
-use super::question::{Flags, Question};
 use super::recipients::offer;
 use super::transfer::source;
 use super::{Repair, Request, Response, anti_entropy};
@@ -68,7 +68,9 @@ impl Repair {
                     is_recovering,
                 )?)
             }
-            Request::Ask(question) => Response::Answer(self.answer_question(view, question).await?),
+            Request::Ask(hash_request) => {
+                Response::Answer(self.answer_hash_request(view, hash_request).await?)
+            }
         })
     }
 
@@ -88,11 +90,15 @@ impl Repair {
         Ok(entries.iter().map(is_owned).collect())
     }
 
-    async fn answer_question(&self, view: &View, question: Bytes) -> Result<Bytes, ReplicaError> {
-        let flags = match Question::decode(question)? {
-            Question::OfferStates(states) => offer::answer(self, view, states).await?,
-            Question::ComparePartitions(spans) => spans.matches(self, view),
-            Question::CompareItems(sums) => sums.matches(self, view)?,
+    async fn answer_hash_request(
+        &self,
+        view: &View,
+        hash_request: Bytes,
+    ) -> Result<Bytes, ReplicaError> {
+        let flags = match HashRequest::decode(hash_request)? {
+            HashRequest::OfferStates(states) => offer::answer(self, view, states).await?,
+            HashRequest::ComparePartitions(spans) => spans.matches(self, view),
+            HashRequest::CompareItems(sums) => sums.matches(self, view)?,
         };
         Ok(Flags { flags }.encode_to_vec().into())
     }

@@ -19,9 +19,9 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 pub(in crate::repair) async fn answer(
     repair: &Repair,
     view: &View,
-    question: ExchangeRequest<Entry>,
+    hash_request: ExchangeRequest<Entry>,
 ) -> Result<ExchangeResponse<Entry>, ReplicaError> {
-    match question {
+    match hash_request {
         ExchangeRequest::Overview { from, sum } => {
             let led = led_by(repair, view, from, view.me);
             Ok(ExchangeResponse::Same(

@@ -15,7 +15,7 @@ use prost::Message;
 
 use super::items::{PAGE_BYTES, PAGE_ITEMS};
 use super::peer::{ANSWER_TIMEOUT, ExchangePeer};
-use crate::repair::question::Question;
+use crate::repair::hash_request::HashRequest;
 use crate::repair::{Error, Repair};
 
 /// Most pages in one request.
@@ -206,7 +206,7 @@ impl<'a> ItemDiff<'a> {
             to: piece.range.to.clone(),
             sum: piece.sum.to_be_bytes().into(),
         });
-        let question = Question::CompareItems(ItemSums {
+        let hash_request = HashRequest::CompareItems(ItemSums {
             item: self.item.encode(),
             from: from.unwrap_or_default(),
             ranges: ranges.collect(),
@@ -214,7 +214,10 @@ impl<'a> ItemDiff<'a> {
 
         // A slow disk has as much time for each page as in a list.
         let timeout = ANSWER_TIMEOUT * PAGES as u32;
-        let matches = self.peer.matches(question, pieces.len(), timeout).await?;
+        let matches = self
+            .peer
+            .matches(hash_request, pieces.len(), timeout)
+            .await?;
 
         let compared = pieces.into_iter().zip(matches);
         let differing = compared.filter(|(_, is_same)| !is_same);

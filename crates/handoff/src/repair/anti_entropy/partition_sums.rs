@@ -10,7 +10,7 @@ use dynamokv_ring::{NodeId, PartitionId};
 use prost::Message;
 
 use super::peer::{ANSWER_TIMEOUT, ExchangePeer};
-use crate::repair::question::Question;
+use crate::repair::hash_request::HashRequest;
 use crate::repair::{Error, Repair};
 
 /// Most parts of a span. The partitions of a span that has no more are compared one by one.
@@ -101,11 +101,13 @@ impl ExchangePeer<'_> {
         let mut narrowed = Narrowed::default();
 
         while !spans.is_empty() {
-            let question = Question::ComparePartitions(Spans {
+            let hash_request = HashRequest::ComparePartitions(Spans {
                 leader: self.view.me.0,
                 spans: spans.iter().map(|span| self.span_of(span)).collect(),
             });
-            let matches = self.matches(question, spans.len(), ANSWER_TIMEOUT).await?;
+            let matches = self
+                .matches(hash_request, spans.len(), ANSWER_TIMEOUT)
+                .await?;
 
             for (span, is_same) in std::mem::take(&mut spans).into_iter().zip(matches) {
                 if is_same {

@@ -63,8 +63,8 @@ pub(super) async fn repair_partitions(
         wait_for_rate_limit(exchanges).await;
         let (listing, end, mut items) = list(repair, &left, page_bytes(peer))?;
         repair.pace.step(listing.items().len(), 0).await;
-        let question = ExchangeRequest::List(listing.asked_by(Some(repair.me)));
-        let ExchangeResponse::Difference(difference) = peer.ask(question).await? else {
+        let hash_request = ExchangeRequest::List(listing.asked_by(Some(repair.me)));
+        let ExchangeResponse::Difference(difference) = peer.ask(hash_request).await? else {
             return Err(unexpected_response());
         };
         let rest = left.behind(difference.until.map_or(end, |until| until.min(end)));

@@ -10,7 +10,7 @@ use dynamokv_ring::{NodeId, PartitionId};
 use tokio::time::Instant;
 
 use crate::Entry;
-use crate::repair::question::Question;
+use crate::repair::hash_request::HashRequest;
 use crate::repair::{Error, Repair, Request};
 
 /// Longest wait for bytes of an answer.
@@ -28,12 +28,12 @@ impl ExchangePeer<'_> {
     /// Sends a request. Fails if the cluster has changed since the comparison began.
     pub(super) async fn ask(
         &self,
-        question: ExchangeRequest<Entry>,
+        hash_request: ExchangeRequest<Entry>,
     ) -> Result<ExchangeResponse<Entry>, Error> {
         self.check_fence()?;
         let Self { repair, id, view } = *self;
         let asked = Instant::now();
-        let request = Request::ExchangeTrees(question);
+        let request = Request::ExchangeTrees(hash_request);
         let call = |timeout| repair.send(id, view.fence, request, timeout);
         let answer = repair.call_reported(id, ANSWER_TIMEOUT, call).await?;
 
@@ -50,12 +50,12 @@ impl ExchangePeer<'_> {
     /// Sends a question with so many hashes. Returns for each whether the peer has the same.
     pub(super) async fn matches(
         &self,
-        question: Question,
+        hash_request: HashRequest,
         hashes: usize,
         timeout: Duration,
     ) -> Result<Vec<bool>, Error> {
         self.check_fence()?;
-        let call = |timeout| question.ask(self.repair, self.id, timeout);
+        let call = |timeout| hash_request.ask(self.repair, self.id, timeout);
         let is_same = self.repair.call_reported(self.id, timeout, call).await?;
         if is_same.len() != hashes {
             return Err(unexpected_response());

@@ -17,7 +17,7 @@ use prost::Message;
 
 use crate::Entry;
 use crate::repair::Repair;
-use crate::repair::question::Question;
+use crate::repair::hash_request::HashRequest;
 
 /// Longest wait for an answer. A node that fetches a page waits much longer, so the page can still
 /// be sent whole.
@@ -49,7 +49,7 @@ pub(in crate::repair) async fn held_by(
         hashes: entries.iter().flat_map(hash).collect(),
     };
 
-    let ask = |timeout| Question::OfferStates(offer).ask(repair, recipient, timeout);
+    let ask = |timeout| HashRequest::OfferStates(offer).ask(repair, recipient, timeout);
     match repair.call(recipient, TIMEOUT, ask).await {
         Ok(flags) if flags.len() == entries.len() => flags,
         answer => {

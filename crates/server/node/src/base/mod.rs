@@ -17,7 +17,7 @@ pub(crate) mod workers; // paces, restarts and reports the background loops
 
 pub(crate) mod joiner_copies; // whether a former joiner may still send its copies
 pub(crate) mod own_records; // a walk over all records of this node
-pub(crate) mod question; // the node's own call between peers
+pub(crate) mod peer_request; // the node's own call between peers
 mod thin_links; // timeouts that last while bytes move
 
 pub(crate) use shared::{Base, deref_to_base, has_several_zones, stalled};

@@ -27,7 +27,7 @@ use futures_util::future::join_all;
 
 use crate::Error;
 use crate::base::keyspaces::Defined;
-use crate::base::question::{Question, question};
+use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, own_records};
 use crate::cluster::catalog::{Entry, Next, Proposer, reachable};
@@ -219,7 +219,7 @@ fn missing(
     })
 }
 
-question! {
+peer_request! {
     /// Asks how far a member is with the new keyspaces.
     3: ReportCreations(() as message) -> Creations
 }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::Registers;
 use super::answer::answer;
-use super::message::{Question, Subject};
+use super::message::{PeerRequest, Subject};
 
 /// Needs no allocation for the usual number of owners.
 pub(super) type Nodes = SmallVec<NodeId, 4>;
@@ -201,7 +201,7 @@ impl<'a> Acceptors<'a> {
     }
 
     /// Asks another node something that is no part of a round.
-    pub(super) async fn question<R: Message + Default>(
+    pub(super) async fn peer_request<R: Message + Default>(
         &self,
         to: NodeId,
         subject: Subject,
@@ -213,11 +213,11 @@ impl<'a> Acceptors<'a> {
             Subject::Submit(_) => Some(Wait::Relay),
             _ => None,
         };
-        let question = Question {
+        let peer_request = PeerRequest {
             epoch: epoch(&self.view),
             subject: Some(subject),
         };
-        self.send(to, question.encode_to_vec().into(), deadline, wait)
+        self.send(to, peer_request.encode_to_vec().into(), deadline, wait)
             .await
     }
 

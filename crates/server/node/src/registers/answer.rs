@@ -18,7 +18,7 @@ use prost::Message;
 
 use super::acceptors::epoch;
 use super::fast_path::Phase;
-use super::message::{Digests, Entries, Question, Subject};
+use super::message::{Digests, Entries, PeerRequest, Subject};
 use super::{Registers, ahead, fast_path, forward, lost_votes, salvage};
 use crate::base::keyspaces::OTHER_INCARNATION;
 use crate::base::stalled;
@@ -34,8 +34,8 @@ pub(crate) async fn encoded(
 ) -> Result<Bytes, ReplicaError> {
     let request = decode_request::<Request>(encoded.clone())?;
     if request.action.is_none() {
-        let question = decode_request(encoded)?;
-        return Box::pin(answer_question(registers, fence, question)).await;
+        let peer_request = decode_request(encoded)?;
+        return Box::pin(answer_peer_request(registers, fence, peer_request)).await;
     }
 
     // Boxed, so that the future of a list or of a forwarded command stays small.
@@ -50,18 +50,18 @@ pub(crate) async fn encoded(
 }
 
 /// Answers a request that is no part of the acceptor's protocol.
-async fn answer_question(
+async fn answer_peer_request(
     registers: &Arc<Registers>,
     fence: Fence,
-    question: Question,
+    peer_request: PeerRequest,
 ) -> Result<Bytes, ReplicaError> {
     let ring = Arc::clone(&registers.cluster.view().current);
-    let admit = |partition| admit(registers, fence, question.epoch, partition);
+    let admit = |partition| admit(registers, fence, peer_request.epoch, partition);
     let vote_on = |phase, list: Entries| {
-        fast_path::serve_phase(registers, fence, question.epoch, phase, list.entries)
+        fast_path::serve_phase(registers, fence, peer_request.epoch, phase, list.entries)
     };
 
-    Ok(match question.subject.ok_or_else(unknown)? {
+    Ok(match peer_request.subject.ok_or_else(unknown)? {
         Subject::Submit(submit) => {
             let key = ObjectKey::decode(&submit.key)?;
             admit(ring.partition_of(key.token()))?;
@@ -71,7 +71,7 @@ async fn answer_question(
                 .into()
         }
         Subject::Reads(list) => {
-            let votes = fast_path::serve_reads(registers, fence, question.epoch, list.entries);
+            let votes = fast_path::serve_reads(registers, fence, peer_request.epoch, list.entries);
             votes.await?.encode_to_vec().into()
         }
         Subject::Prepares(list) => vote_on(Phase::Prepare, list).await?.encode_to_vec().into(),

@@ -32,7 +32,7 @@ impl OtherDigests {
         let ask = |node| async move {
             let partitions = ids.iter().map(|id| id.0).collect();
             let compare = Subject::Compare(Compare { partitions });
-            let answer = acceptors.question(node, compare, Instant::now() + TIMEOUT);
+            let answer = acceptors.peer_request(node, compare, Instant::now() + TIMEOUT);
             answer.await.ok()
         };
         Self(join_all(others.map(ask)).await)

@@ -212,7 +212,7 @@ async fn pass_on(
 
     let answered = tokio::select! {
         biased;
-        answered = acceptors.question::<Submitted>(to, submit, deadline) => answered,
+        answered = acceptors.peer_request::<Submitted>(to, submit, deadline) => answered,
         () = until_skipped(&acceptors, to) => return Err(Error::Interrupted),
     };
 
@@ -270,7 +270,7 @@ async fn until_quiet(acceptors: &Acceptors<'_>, node: NodeId, mut asked: Instant
         }
 
         let ping = Subject::Compare(Compare::default());
-        let answer = acceptors.question::<Digests>(node, ping, now + PING_TIMEOUT);
+        let answer = acceptors.peer_request::<Digests>(node, ping, now + PING_TIMEOUT);
         select(
             pin!(answer),
             pin!(coordinator.until_quiet(node, Wait::Read, now)),

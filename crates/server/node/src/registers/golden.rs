@@ -2,11 +2,11 @@
 
 use dynamokv_testkit::golden::check_fields;
 
-use super::message::{Compare, Digests, Entries, Question, Submit, Submitted};
+use super::message::{Compare, Digests, Entries, PeerRequest, Submit, Submitted};
 
 #[test]
 fn the_fields_in_message_are_stable() {
-    check_fields::<Question>(
+    check_fields::<PeerRequest>(
         r#"08 8080808010       = epoch: 4294967296
            3a 070a01ff12020a00 = subject: Some(Submit({ key: b"\xff"
            42 040a02ac02       = subject: Some(Compare({ partitions: [300]

@@ -175,7 +175,7 @@ async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>
     let now = Instant::now();
     let slow_at = now + registers.slow();
     let acceptors = Acceptors::without_owners(&registers, Arc::clone(&list.view));
-    let mut asked = pin!(acceptors.question::<Digests>(to, subject, slow_at + PAUSE));
+    let mut asked = pin!(acceptors.peer_request::<Digests>(to, subject, slow_at + PAUSE));
 
     let check_at = slow_at.min(registers.coordinator.first_check(now));
     let mut answered = timeout_at(check_at, &mut asked).await;

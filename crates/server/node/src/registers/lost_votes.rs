@@ -293,7 +293,7 @@ async fn ask(acceptors: &Acceptors<'_>, node: NodeId, group: &[PartitionId]) -> 
     let partitions = group.iter().map(|id| id.0).collect();
     let subject = Subject::Lost(Compare { partitions });
     match acceptors
-        .question(node, subject, Instant::now() + TIMEOUT)
+        .peer_request(node, subject, Instant::now() + TIMEOUT)
         .await
     {
         Ok(Compare { partitions }) => Some(partitions),

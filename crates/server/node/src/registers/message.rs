@@ -8,7 +8,7 @@ use prost::{Message, Oneof};
 
 /// Earlier releases take it for a [request](dynamokv_register::Request) with an unknown action.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Question {
+pub(super) struct PeerRequest {
     #[prost(uint64, tag = "1")]
     pub(super) epoch: u64,
     #[prost(oneof = "Subject", tags = "7, 8, 12, 13, 14, 15, 17, 18")]

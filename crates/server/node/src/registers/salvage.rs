@@ -136,9 +136,9 @@ pub(super) async fn ask(
     wanted: &Kept,
 ) -> Result<KeptPage, ReplicaError> {
     let subject = Subject::Kept(wanted.clone());
-    let question = |timeout| acceptors.question(from, subject, Instant::now() + timeout);
+    let peer_request = |timeout| acceptors.peer_request(from, subject, Instant::now() + timeout);
     let progress = || acceptors.registers.coordinator.last_progress(from);
-    call_patiently(TIMEOUT, progress, question).await
+    call_patiently(TIMEOUT, progress, peer_request).await
 }
 
 fn take(registers: &Registers, view: &View, copy: &KeptCopy) -> Result<(), ReplicaError> {

@@ -23,7 +23,7 @@ use super::message::{FetchCatalog, VoterState};
 use super::quorum::{Answers, Members};
 use super::{Ballot, Catalog, Proposer, reachable, voter_state};
 use crate::base::Base;
-use crate::base::question::Question;
+use crate::base::peer_request::PeerRequest;
 use crate::base::workers::{Ended, Worker};
 
 /// Gossip key of the digest of a node's records.
@@ -158,8 +158,8 @@ async fn fetch(base: &Base, catalog: &Catalog, from: NodeId) -> Result<Source, R
     let mut next = 0;
     let mut first = None;
     loop {
-        let question = FetchCatalog(catalog.state.lock().table.fetch(next));
-        let page = question.ask(base, from, TIMEOUT).await?;
+        let peer_request = FetchCatalog(catalog.state.lock().table.fetch(next));
+        let page = peer_request.ask(base, from, TIMEOUT).await?;
         catalog.merge(page.records);
 
         // A node that restarts between two pages may have lost records of the later ones.

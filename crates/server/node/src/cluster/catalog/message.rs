@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use prost::Message;
 
 use super::record::CatalogRecord;
-use crate::base::question::question;
+use crate::base::peer_request::peer_request;
 
-question! {
+peer_request! {
     /// Merges a record into the member's, and returns the result.
     1: MergeCatalog(CatalogRecord as message) -> Response
 }
 
-question! {
+peer_request! {
     /// Fetches a page of the records that the sender may lack.
     2: FetchCatalog(Fetch as message) -> Response
 }

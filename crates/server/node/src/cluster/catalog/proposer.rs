@@ -31,7 +31,7 @@ use super::message::{MergeCatalog, Response};
 use super::quorum::{Answers, Members, votes};
 use super::{Ballot, Catalog, CatalogRecord, Entry, reachable};
 use crate::base::Base;
-use crate::base::question::Question;
+use crate::base::peer_request::PeerRequest;
 use crate::local::admin_error::AdminError;
 
 /// Longest wait for one member. One that is silent for longer counts as not reached.

@@ -16,7 +16,7 @@ use prost::Message;
 use tokio::time::{sleep, timeout};
 
 use crate::base::Base;
-use crate::base::question::{Question, question};
+use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 
@@ -24,7 +24,7 @@ use crate::local::problems::Kind;
 /// hedge reads early.
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
 
-question! {
+peer_request! {
     /// Probes the health of a peer.
     8: ProbeHealth(() as message) -> Health
 }

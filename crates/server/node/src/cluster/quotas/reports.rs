@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Quotas;
 use crate::base::Base;
-use crate::base::question::{Question, question};
+use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::quotas::usage::{KEY_USAGE, UsageReport};
 
@@ -25,7 +25,7 @@ const HASH: char = '#';
 /// What a member gossips, and the reports that this stands for, by stored name.
 type Known = BTreeMap<NodeId, (String, BTreeMap<String, UsageReport>)>;
 
-question! {
+peer_request! {
     /// Asks a member for its reports, in the form that they have in gossip.
     4: ReportUsage(() as message) -> String
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Open;
 use super::ledger::Ledger;
-use crate::base::question::{Question, question};
+use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::base::{Base, joiner_copies};
 use crate::membership::absence::GRACE_INTERVALS;
 
@@ -28,7 +28,7 @@ const PROBATION_INTERVALS: u32 = 10;
 /// Number of aborts after which a join is withdrawn. Each one makes tombstones wait anew.
 pub(super) const ABORTS_MAX: usize = 6;
 
-question! {
+peer_request! {
     /// Asks a joiner whether it can take part. The answer is its stage as in gossip, or empty.
     11: ReportStage(() as message) -> String
 }

@@ -31,7 +31,7 @@ use crate::repair::expiry;
 /// Greatest number of nodes that a write asks for an extension of an expired key.
 const ASKED_MAX: usize = 12;
 /// That question may take one of so many shares of the time that is left.
-const QUESTION_SHARES: u32 = 8;
+const PEER_REQUEST_SHARES: u32 = 8;
 
 /// What a request knows of the lifetime of its key.
 #[derive(Default)]
@@ -210,7 +210,7 @@ impl CrdtRequest<'_> {
     async fn join_extensions(&self, state: &mut State) -> Result<(), Error> {
         let core = self.core;
         let view = core.cluster.view();
-        let timeout = core.timeout(&self.read_options(QUESTION_SHARES)?);
+        let timeout = core.timeout(&self.read_options(PEER_REQUEST_SHARES)?);
         let read = ReplicaRead {
             fence: view.fence,
             key: self.key.with_sort(LIFETIME_SORT)?,

@@ -19,13 +19,13 @@ use prost::Message;
 
 use super::CrdtRequest;
 use super::read::{Purpose, count_present};
-use crate::base::question::{Question, question};
+use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::objects::crdt::range_of;
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
 use crate::requests::items;
 
-question! {
+peer_request! {
     /// Asks an owner for the sums of the beginning of a range of elements.
     15: SumElements(SumRange as message) -> Sums
 }

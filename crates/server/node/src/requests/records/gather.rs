@@ -23,7 +23,7 @@ use super::quorums::ScanQuorums;
 use super::scan::{Scan, ScanRecords, Scanned};
 use super::{TIMEOUT, member};
 use crate::base::merged_page::MergedPage;
-use crate::base::question::Question;
+use crate::base::peer_request::PeerRequest;
 use crate::requests::data_path::DataPath;
 
 /// What the members have, as far as all of them have read.

@@ -6,10 +6,10 @@ use dynamokv_storage::ObjectKey;
 use prost::Message;
 
 use super::read::record_value;
-use crate::base::question::question;
+use crate::base::peer_request::peer_request;
 use crate::objects::Versioned;
 
-question! {
+peer_request! {
     /// Reads a page of the records of a member.
     6: ScanRecords(Scan as message) -> Scanned
 }

@@ -22,16 +22,16 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::feed::Feed;
 use super::link::Link;
 use super::places::Places;
-use crate::base::question::{Question, question};
+use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::base::subscribers::{Subscribe, WakeUp};
 use crate::base::{Base, keyspaces};
 
-question! {
+peer_request! {
     /// Changes and renews the sender's subscriptions. The answer is the number of their lease.
     9: RenewSubscriptions(Subscribe as message) -> u64
 }
 
-question! {
+peer_request! {
     /// Tells a subscriber of changes.
     10: WakeSubscriber(WakeUp as message) -> ()
 }
@@ -309,9 +309,9 @@ impl Subscriptions {
     }
 
     /// Asks a peer. Returns `None` after a failure, once the next attempt is due.
-    async fn ask<Q: Question>(&self, to: NodeId, question: Q) -> Option<Q::Answer> {
+    async fn ask<Q: PeerRequest>(&self, to: NodeId, peer_request: Q) -> Option<Q::Answer> {
         let began = Instant::now();
-        let answer = question.ask(&self.base, to, TICK).await.ok();
+        let answer = peer_request.ask(&self.base, to, TICK).await.ok();
         if answer.is_none() {
             let is_live = self.base.cluster.view().live.contains(&to);
             sleep_until(began + if is_live { RETRY } else { TICK }).await;

@@ -5,7 +5,7 @@ use dynamokv_testkit::golden::{check_fields, from_hex};
 
 use super::keyspace_count::{Count, CountKeys, Cursor, Part, Types};
 use super::records::RaiseFloor;
-use crate::base::question::{Question, number_of};
+use crate::base::peer_request::{PeerRequest, number_of};
 use crate::base::subscribers::{Subscribe, WakeUp};
 use crate::cluster::catalog::{FetchCatalog, MergeCatalog};
 use crate::cluster::probes::ProbeHealth;
@@ -19,7 +19,7 @@ use crate::requests::records::scan::ScanRecords;
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
 #[test]
-fn each_question_and_its_answer_are_stable() {
+fn each_peer_request_and_its_answer_are_stable() {
     check::<MergeCatalog>(
         "0a 09 0a0161120212001a00",
         "0a020801 12090a0161120212001a00",
@@ -52,10 +52,10 @@ fn each_question_and_its_answer_are_stable() {
 
 /// Checks that these bytes are decoded without a loss, and encoded in the same way.
 #[track_caller]
-fn check<Q: Question>(question: &str, answer: &str) {
-    assert_eq!(number_of(&from_hex(question)), Ok(Q::NUMBER));
-    let decoded: Q = decode_request(from_hex(question).into()).unwrap();
-    assert_eq!(decoded.encode_to_vec(), from_hex(question));
+fn check<Q: PeerRequest>(peer_request: &str, answer: &str) {
+    assert_eq!(number_of(&from_hex(peer_request)), Ok(Q::NUMBER));
+    let decoded: Q = decode_request(from_hex(peer_request).into()).unwrap();
+    assert_eq!(decoded.encode_to_vec(), from_hex(peer_request));
 
     let decoded = decode_request(from_hex(answer).into()).unwrap();
     assert_eq!(Q::answer(&decoded), from_hex(answer));

@@ -13,7 +13,7 @@ use dynamokv_storage::{ObjectKey, State, Usage, visible_values};
 use prost::Message;
 
 use crate::base::Base;
-use crate::base::question::{Question, question};
+use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::cluster::quotas::counting::walk_linearizable;
 use crate::local::admin_error::AdminError;
 
@@ -22,7 +22,7 @@ const PART_BYTES: usize = 32 << 20;
 const OVERHEAD_BYTES: usize = 1 << 10;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-question! {
+peer_request! {
     /// Counts the keys of an owner, from a cursor on.
     5: CountKeys(Cursor as message) -> Part
 }

@@ -1,5 +1,5 @@
 //! Services of a node: for clients (`topology`, and the gate of [`request`](crate::requests)), for
-//! other nodes (`peer`, `questions`), for operators (`admin` and what it uses), for backups
+//! other nodes (`peer`, `peer_requests`), for operators (`admin` and what it uses), for backups
 //! (`records`), and for the console (`monitor`). The gRPC side of the last three is in `handlers`,
 //! and that of the others in `dynamokv_rpc`.
 //!
@@ -21,8 +21,8 @@ mod keyspace_count;
 mod keyspace_size;
 mod monitor;
 mod peer;
+mod peer_requests;
 mod preview;
-mod questions;
 mod records;
 mod removal;
 mod snapshot;

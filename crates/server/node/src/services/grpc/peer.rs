@@ -153,8 +153,8 @@ impl PeerService for Services {
     ) -> BoxFuture<'_, Result<PeerResponse, ReplicaError>> {
         let blocking = &self.core.blocking;
         match request {
-            PeerRequest::Repair(repair::Request::Ask(question)) => Box::pin(async move {
-                let answer = self.answer_question(fence, question).await?;
+            PeerRequest::Repair(repair::Request::Ask(peer_request)) => Box::pin(async move {
+                let answer = self.answer_peer_request(fence, peer_request).await?;
                 Ok(PeerResponse::Repair(repair::Response::Answer(answer)))
             }),
             PeerRequest::Repair(request) => Box::pin(blocking.run(async move {

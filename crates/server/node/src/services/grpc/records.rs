@@ -10,7 +10,7 @@ use dynamokv_storage::Keyspace;
 use futures_util::future::join_all;
 
 use super::Services;
-use crate::base::question::{Question, question};
+use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::cluster::settings::deletion::has_most_owners;
 use crate::cluster::settings::{COMMAND_WAIT, backups, token_commands};
 use crate::local::admin_error::AdminError;
@@ -19,7 +19,7 @@ use crate::requests::records::{self, Mode};
 
 const PAGE_TOKENS: usize = 1_024;
 
-question! {
+peer_request! {
     /// Raises the floor of the registers of a member.
     7: RaiseFloor(u64 as uint64) -> ()
 }

@@ -24,7 +24,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 pub(crate) use self::sums::SumCache;
 use self::sums::{Sum, SumKeys, Sums, Wanted};
 use super::{AT_ONCE_MAX, Listing, WIDTH_MAX, tokens_of};
-use crate::base::question::Question;
+use crate::base::peer_request::PeerRequest;
 use crate::objects::{KeysRequest, cursor};
 use crate::requests::data_path::DataPath;
 use crate::requests::time_left::TimeLeft;

@@ -17,7 +17,7 @@ use dynamokv_storage::Keyspace;
 use parking_lot::Mutex;
 use prost::Message;
 
-use crate::base::question::question;
+use crate::base::peer_request::peer_request;
 use crate::objects::crdt::lifetime_and_elements;
 use crate::repair::expiry;
 use crate::requests::data_path::DataPath;
@@ -28,7 +28,7 @@ const ANSWER_RECORDS: usize = 16 << 10;
 /// A partition with more objects gets no sum, which would take too long for one request.
 const PARTITION_RECORDS_MAX: usize = 512 << 10;
 
-question! {
+peer_request! {
     /// Asks an owner for the sums of partitions.
     16: SumKeys(Wanted as message) -> Sums
 }

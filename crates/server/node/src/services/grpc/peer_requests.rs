@@ -1,4 +1,4 @@
-//! Answers each [`Question`] of other nodes.
+//! Answers each [`PeerRequest`] of other nodes.
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
@@ -10,7 +10,7 @@ use dynamokv_handoff::repair::node::{
 use super::Services;
 use super::keyspace_count::{CountKeys, count_own};
 use super::records::RaiseFloor;
-use crate::base::question::{Question, number_of};
+use crate::base::peer_request::{PeerRequest, number_of};
 use crate::cluster::catalog::{FetchCatalog, MergeCatalog};
 use crate::cluster::probes::{Health, ProbeHealth};
 use crate::cluster::quotas::reports::ReportUsage;
@@ -31,7 +31,7 @@ const NON_BLOCKING: [u32; 3] = [
 ];
 
 impl Services {
-    pub(super) async fn answer_question(
+    pub(super) async fn answer_peer_request(
         &self,
         fence: Fence,
         request: Bytes,

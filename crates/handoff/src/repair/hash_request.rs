@@ -23,7 +23,7 @@ pub const COMPARE_PARTITIONS: u32 = 30;
 pub const COMPARE_ITEMS: u32 = 31;
 
 #[derive(Oneof)]
-pub(super) enum Question {
+pub(super) enum HashRequest {
     /// Asks which of some states the receiver has, synced.
     #[prost(message, tag = "20")]
     OfferStates(Offer),
@@ -37,8 +37,8 @@ pub(super) enum Question {
 
 #[derive(Message)]
 struct Request {
-    #[prost(oneof = "Question", tags = "20, 30, 31")]
-    question: Option<Question>,
+    #[prost(oneof = "HashRequest", tags = "20, 30, 31")]
+    hash_request: Option<HashRequest>,
 }
 
 /// The answer to each question.
@@ -49,7 +49,7 @@ pub(super) struct Flags {
     pub(super) flags: Vec<bool>,
 }
 
-impl Question {
+impl HashRequest {
     /// Asks another node. One that does not know the question returns [`ReplicaError::Failed`].
     pub(super) async fn ask(
         self,
@@ -66,7 +66,7 @@ impl Question {
     pub(super) fn decode(bytes: Bytes) -> Result<Self, ReplicaError> {
         let unknown = || ReplicaError::Failed("this release does not know the request".to_owned());
         let request = decode_request::<Request>(bytes)?;
-        request.question.ok_or_else(unknown)
+        request.hash_request.ok_or_else(unknown)
     }
 
     fn to_bytes(&self) -> Bytes {
@@ -97,7 +97,10 @@ mod tests {
             let bytes = Bytes::from(from_hex(digits));
             let (tag, _) = prost::encoding::decode_key(&mut bytes.clone()).unwrap();
             assert_eq!(tag, number);
-            assert_eq!(Question::decode(bytes.clone()).unwrap().to_bytes(), bytes);
+            assert_eq!(
+                HashRequest::decode(bytes.clone()).unwrap().to_bytes(),
+                bytes
+            );
         }
 
         check_fields::<Flags>("0a 020100 = flags: [true, false]");
@@ -105,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_question_of_another_number_fails() {
-        assert!(Question::decode(from_hex("4200").into()).is_err());
+        assert!(HashRequest::decode(from_hex("4200").into()).is_err());
     }
 
     #[test]

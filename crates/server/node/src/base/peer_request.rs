@@ -1,5 +1,5 @@
-//! The node's own call between peers. Each part declares its questions by [`question!`], and
-//! `services::grpc::questions` answers all of them.
+//! The node's own call between peers. Each part declares its questions by [`peer_request!`], and
+//! `services::grpc::peer_requests` answers all of them.
 //!
 //! A question is encoded as a protobuf message with one field, whose number tells which question it
 //! is. Transports carry it as [`Request::Ask`].
@@ -15,7 +15,7 @@ use prost::{DecodeError, Message};
 use crate::base::Base;
 
 /// What a node asks of another one.
-pub(crate) trait Question: Message + Default {
+pub(crate) trait PeerRequest: Message + Default {
     const NUMBER: u32;
     type Answer: Message + Default;
 
@@ -48,21 +48,21 @@ pub(crate) trait Question: Message + Default {
     }
 }
 
-/// Declares a [`Question`]: its number, its name, the type of its content in Rust and in protobuf,
-/// and the type of its answer.
-macro_rules! question {
+/// Declares a [`PeerRequest`]: its number, its name, the type of its content in Rust and in
+/// protobuf, and the type of its answer.
+macro_rules! peer_request {
     ($(#[$doc:meta])+ $number:tt: $name:ident($content:ty as $form:ident) -> $answer:ty) => {
         $(#[$doc])+
         #[derive(prost::Message)]
         pub(crate) struct $name(#[prost($form, required, tag = $number)] pub(crate) $content);
 
-        impl $crate::base::question::Question for $name {
+        impl $crate::base::peer_request::PeerRequest for $name {
             const NUMBER: u32 = $number;
             type Answer = $answer;
         }
     };
 }
-pub(crate) use question;
+pub(crate) use peer_request;
 
 /// Returns the number of an encoded question.
 pub(crate) fn number_of(mut request: &[u8]) -> Result<u32, ReplicaError> {
