@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use cluster::{Network, delete, get, members, put, set_keyspace, until};
 use dynamokv::coordinator::Error;
-use dynamokv::register::{Acceptor, Owners, Register, Slot, Survey, Vote};
+use dynamokv::register::{Acceptor, Owners, Register, Scan, Slot, Vote};
 use dynamokv::ring::{NodeId, PartitionId, PartitionRing};
 use dynamokv::rpc::pb::RemoveRequest;
 use dynamokv::rpc::{PeerRequest, PeerResponse, PeerService};
@@ -217,11 +217,11 @@ fn a_lost_vote_decides() -> bool {
     let lost = accept(1, &first);
     let mut learner = acceptor(1).voter_state(PARTITION).unwrap();
     learner.generations.insert(1, 1);
-    let survey = Survey {
+    let scan = Scan {
         voter_states: vec![learner],
-        ..Survey::default()
+        ..Scan::default()
     };
-    assert_eq!(second.survey(&ring, &survey).unwrap().0.listed, []);
+    assert_eq!(second.scan(&ring, &scan).unwrap().0.listed, []);
     let owners = Owners {
         deciding: vec![[1, 2, 3].map(NodeId).to_vec()],
         ..Owners::default()

@@ -38,7 +38,7 @@ use prost::Message;
 pub use self::copies::ExpectedCopy;
 use crate::digest::{GenerationsHash, StoredVote};
 use crate::summary::Summary;
-use crate::{Listed, ReadVote, Response, Slot, Survey, VoterState};
+use crate::{Listed, ReadVote, Response, Scan, Slot, VoterState};
 
 /// The meta entry with the *era*, a random number. A promotion is valid only in the era in which it
 /// was saved, so deleting this one entry demotes the node in all partitions.
@@ -331,15 +331,11 @@ impl Acceptor {
     }
 
     /// Merges the standings of a survey, and then lists a page.
-    pub fn survey(
-        &self,
-        ring: &dyn Placement,
-        survey: &Survey,
-    ) -> Result<(Response, Option<WriteSeq>)> {
+    pub fn scan(&self, ring: &dyn Placement, scan: &Scan) -> Result<(Response, Option<WriteSeq>)> {
         // Merge what the sender knows, and note whether this node was a voter before the listing.
         let mut ids = Vec::new();
         let mut before = Vec::new();
-        for theirs in &survey.voter_states {
+        for theirs in &scan.voter_states {
             let id = PartitionId(theirs.partition);
             self.locked(id, |partition| {
                 let mut saved = partition.saved.clone();
@@ -356,7 +352,7 @@ impl Acceptor {
             ids.push(id);
         }
 
-        let after = survey.after.as_ref().map(ObjectKey::decode).transpose()?;
+        let after = scan.after.as_ref().map(ObjectKey::decode).transpose()?;
         let mut response = self.list(ring, &ids, after.as_ref())?;
 
         let mut written = None;

@@ -9,7 +9,7 @@ use super::content::Packed;
 use super::functions::{Call, IfVersion, Increment, Put, Recover, Restore, Touch};
 use super::functions::{Function, Read, Settle};
 use super::lease::Lease;
-use super::message::{Forget, Listed, Proposal, Request, Response, Survey};
+use super::message::{Forget, Listed, Proposal, Request, Response, Scan};
 use super::receipts::{Receipt, Receipts};
 use super::slot::{RecentWrite, Register, Slot};
 use super::voter_state::VoterState;
@@ -124,7 +124,7 @@ fn the_fields_in_message_are_stable() {
            20 8080808010 = base: 4294967296"#,
     );
 
-    check_fields::<Survey>(
+    check_fields::<Scan>(
         r#"0a 0308ac02 = standings: [{ partition: 300
            12 01ff     = after: Some(b"\xff")"#,
     );

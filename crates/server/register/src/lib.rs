@@ -26,7 +26,7 @@ pub use digest::ReadVote;
 #[doc(hidden)]
 pub use digest::StoredVote;
 pub use lease::{Now, Watch};
-pub use message::{Action, Forget, Listed, Proposal, Request, Response, Survey};
+pub use message::{Action, Forget, Listed, Proposal, Request, Response, Scan};
 pub use owners::{Owners, Vote};
 pub use receipts::NAMED_RECEIPTS_MAX;
 pub use round::Round;

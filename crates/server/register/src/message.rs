@@ -35,7 +35,7 @@ pub enum Action {
     Accept(Proposal),
     /// Exchanges standings and lists registers.
     #[prost(message, tag = "5")]
-    Survey(Survey),
+    Scan(Scan),
     /// Deletes records.
     #[prost(message, tag = "6")]
     Forget(Forget),
@@ -77,7 +77,7 @@ impl Proposal {
 
 /// Requests a page of the registers of some partitions.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Survey {
+pub struct Scan {
     /// What the sender knows of each partition, ascending. The receiver merges it first.
     #[prost(message, repeated, tag = "1")]
     pub voter_states: Vec<VoterState>,

@@ -1,5 +1,6 @@
-//! The largest keys of this node. Writes keep the list current, and a [`survey`](crate::services::activity)
-//! finds the keys that were written before the start, or that smaller ones have hidden.
+//! The largest keys of this node. Writes keep the list current, and a
+//! [`scan`](crate::services::activity) finds the keys that were written before the start, or that
+//! smaller ones have hidden.
 
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -151,7 +151,7 @@ pub(super) fn spawn(
         "activity", LOCAL: activity::run(
             &n.core, &n.core.metadata.catalog, &n.activity, &n.gate.requests, &n.hints, &w);
         "survey", LOCAL:
-            activity::survey::run(&n.core, &n.activity.survey, &n.core.metadata.quotas, &w);
+            activity::scan::run(&n.core, &n.activity.scan, &n.core.metadata.quotas, &w);
         "seeds", TIMER: n.health.seeds.run(&n.core, &w);
         "automatic removal", MEMBER:
             n.health.auto_removal.run(&n.core.registers, &n.health.seeds, &w);

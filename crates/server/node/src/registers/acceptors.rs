@@ -75,7 +75,7 @@ impl Outgoing {
         match self.request.action.as_ref()? {
             Action::Read(_) => Some(Wait::Read),
             Action::Prepare(_) | Action::Accept(_) | Action::Splice(_) => Some(Wait::Write),
-            Action::Survey(_) | Action::Forget(_) => None,
+            Action::Scan(_) | Action::Forget(_) => None,
         }
     }
 }

@@ -41,7 +41,7 @@ pub(crate) async fn encoded(
     // Boxed, so that the future of a list or of a forwarded command stays small.
     let answered = Box::pin(answer(registers, fence, &request));
     let response = match request.action {
-        Some(Action::Survey(_) | Action::Forget(_)) => {
+        Some(Action::Scan(_) | Action::Forget(_)) => {
             Box::pin(registers.blocking.run(answered)).await?
         }
         _ => answered.await?,
@@ -168,16 +168,16 @@ async fn carry_out(
                 proposal.ballot,
             )
         }
-        Action::Survey(survey) => {
+        Action::Scan(scan) => {
             // The wait comes first, since the groups of a catch-up all begin at once.
             registers.coordinator.pace().step(0, PAGE_WORK_BYTES).await;
 
             registers.cluster.check_source_of_votes(&fence)?;
-            for voter_state in &survey.voter_states {
+            for voter_state in &scan.voter_states {
                 admit(PartitionId(voter_state.partition))?;
                 lost_votes::admit(registers, PartitionId(voter_state.partition))?;
             }
-            Ok(acceptor.survey(ring().as_ref(), survey)?)
+            Ok(acceptor.scan(ring().as_ref(), scan)?)
         }
         Action::Forget(forget) => {
             let ring = ring();

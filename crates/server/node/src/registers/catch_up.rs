@@ -13,7 +13,7 @@ use dynamokv_storage::Claim;
 use tokio::time::Instant;
 
 use super::acceptors::sorted_owners;
-use super::survey::{Quorum, Reserve, for_each_group, groups};
+use super::scan::{Quorum, Reserve, for_each_group, groups};
 use super::{Registers, founding, has_registers, lost_votes, promotion, salvage};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::{Kind, Problems};

@@ -20,7 +20,7 @@ use super::answer::{self, admit_vote};
 use super::message::{Kept, KeptCopy};
 use super::page::Slots;
 use super::salvage;
-use super::survey::{Reserve, Survey};
+use super::scan::{Reserve, Scan};
 use crate::local::blocking::Duty;
 
 /// The copies that this node wants of one page.
@@ -61,10 +61,10 @@ impl Copies {
     /// Fetches and stores the copies. Returns the keys that need a round instead.
     pub(super) async fn fetch(
         mut self,
-        survey: &Survey<'_>,
+        scan: &Scan<'_>,
         reserve: Reserve,
     ) -> Result<Vec<Bytes>, ReplicaError> {
-        let acceptors = &survey.acceptors;
+        let acceptors = &scan.acceptors;
         let registers = acceptors.registers;
 
         // The nearest of the owners that have the most.
@@ -76,7 +76,7 @@ impl Copies {
         };
 
         let mut request = Kept {
-            partitions: survey.voter_states.iter().map(|it| it.partition).collect(),
+            partitions: scan.voter_states.iter().map(|it| it.partition).collect(),
             after: self.after.take(),
             until: Some(last.clone()),
         };
@@ -96,7 +96,7 @@ impl Copies {
             request.after = page.next.or_else(|| request.until.clone());
         }
 
-        survey.await_own_sync().await?;
+        scan.await_own_sync().await?;
         Ok(self.wanted.into_keys().collect())
     }
 

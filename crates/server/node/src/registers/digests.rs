@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::acceptors::Acceptors;
 use super::message::{Compare, Digests, Subject};
 use super::page::Page;
-use super::survey::{Survey, TIMEOUT};
+use super::scan::{Scan, TIMEOUT};
 use crate::local::blocking::Duty;
 
 /// A write that is on its way makes digests differ, so a catch-up looks so many times.
@@ -48,22 +48,22 @@ impl OtherDigests {
 /// Returns the partitions of a survey whose registers this node must list to catch up. For the
 /// others, a quorum has stored its generation, and it has their floor.
 pub(super) async fn differing(
-    survey: &mut Survey<'_>,
+    scan: &mut Scan<'_>,
     group: &[PartitionId],
 ) -> Result<Vec<PartitionId>, ReplicaError> {
     // A learner lacks most registers, or all.
-    if !survey.voter_states.iter().any(|own| own.is_voter) {
+    if !scan.voter_states.iter().any(|own| own.is_voter) {
         return Ok(group.to_vec());
     }
 
-    let before = survey.page(None).await?;
+    let before = scan.page(None).await?;
     let mut unequal = group.to_vec();
     for _ in 0..ATTEMPTS {
         if !unequal.is_empty() {
-            unequal = compare(&survey.acceptors, &before, &unequal).await?;
+            unequal = compare(&scan.acceptors, &before, &unequal).await?;
         }
     }
-    let after = survey.page(None).await?;
+    let after = scan.page(None).await?;
 
     let differs = |id: &PartitionId| {
         unequal.binary_search(id).is_ok() || !have_same_votes(&before, &after, *id)

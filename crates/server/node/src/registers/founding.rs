@@ -20,7 +20,7 @@ use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_ring::{NodeId, PartitionId};
 
 use super::acceptors::Acceptors;
-use super::survey::{Quorum, Reserve, for_each_group, groups};
+use super::scan::{Quorum, Reserve, for_each_group, groups};
 use super::{Registers, promotion};
 
 /// Makes this node a voter wherever a majority of the owners is `answering`. Returns `false`, and

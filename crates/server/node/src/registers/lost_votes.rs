@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::acceptors::Acceptors;
 use super::message::{Compare, Subject};
-use super::survey::{TIMEOUT, groups};
+use super::scan::{TIMEOUT, groups};
 use super::{Registers, answer};
 use crate::Error;
 use crate::base::{Base, saved_state};

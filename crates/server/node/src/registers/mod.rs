@@ -13,7 +13,8 @@
 //! - [`acceptors`]: whom a round asks; [`answer`]: the side of an owner.
 //! - [`catch_up`]: an owner that is new, has started or has lost data becomes a voter.
 //! - [`founding`]: the first voters, while a member is away. Both run a [`promotion`].
-//! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a [`survey`].
+//! - [`sweep`]: repair, expiry, and the end of deleted registers. Both read the pages of a
+//!   [`scan`].
 //! - [`lost_votes`]: the report and the wait if most owners have lost their disks.
 //! - [`salvage`]: the copies of former owners, if all owners are removed.
 //! - [`restore`]: values and versions for a backup, and from one. [`votes`]: reads by a walk.
@@ -47,8 +48,8 @@ mod queue;
 pub(crate) mod requests;
 pub(crate) mod restore;
 mod salvage;
+mod scan;
 mod splices;
-mod survey;
 pub(crate) mod sweep;
 pub(crate) mod votes;
 
@@ -126,7 +127,7 @@ impl Registers {
             slices: TimeSlices::default(),
             salvaged: salvage::Salvaged::default(),
             catching_up: Mutex::default(),
-            rewrites: Semaphore::new(survey::REWRITES_MAX),
+            rewrites: Semaphore::new(scan::REWRITES_MAX),
             base,
             metadata,
             pauses,

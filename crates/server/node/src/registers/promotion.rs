@@ -21,7 +21,7 @@ use dynamokv_storage::planted;
 use super::acceptors::epoch;
 use super::copies::Copies;
 use super::page::ballots_at;
-use super::survey::{Quorum, Reserve, Survey};
+use super::scan::{Quorum, Reserve, Scan};
 use super::{Registers, digests};
 
 /// Runs the steps of the module for partitions that have the same owners. The caller holds
@@ -39,7 +39,7 @@ pub(super) async fn run(
 
     // Step 1. A first page fetches the generations that this node has used: its own disk may have
     // forgotten some, and the new one must be above them all.
-    Survey::new(registers, view, group)
+    Scan::new(registers, view, group)
         .await?
         .with_quorum(quorum)
         .page(None)
@@ -51,15 +51,13 @@ pub(super) async fn run(
     }
 
     // Steps 2 and 3. Each page tells the others the new generation, and merges their floors.
-    let mut survey = Survey::new(registers, view, group)
-        .await?
-        .with_quorum(quorum);
-    let generations = survey.voter_states.iter().map(|own| own.generation(me));
+    let mut scan = Scan::new(registers, view, group).await?.with_quorum(quorum);
+    let generations = scan.voter_states.iter().map(|own| own.generation(me));
     let generations: Vec<u64> = generations.collect();
-    let differing = digests::differing(&mut survey, group).await?;
+    let differing = digests::differing(&mut scan, group).await?;
     if !differing.is_empty() {
-        let survey = Survey::new(registers, view, &differing).await?;
-        compare(survey.with_quorum(quorum), reserve).await?;
+        let scan = Scan::new(registers, view, &differing).await?;
+        compare(scan.with_quorum(quorum), reserve).await?;
     }
 
     // Step 4.
@@ -76,13 +74,13 @@ pub(super) async fn run(
 }
 
 /// Gives this node all that the other owners list.
-async fn compare(mut survey: Survey<'_>, reserve: Reserve) -> Result<(), ReplicaError> {
-    let registers = survey.acceptors.registers;
-    let ring = Arc::clone(&survey.acceptors.view.current);
+async fn compare(mut scan: Scan<'_>, reserve: Reserve) -> Result<(), ReplicaError> {
+    let registers = scan.acceptors.registers;
+    let ring = Arc::clone(&scan.acceptors.view.current);
     let mut after = None;
 
     loop {
-        let page = survey.page(after.clone()).await?;
+        let page = scan.page(after.clone()).await?;
         let mut copies = Copies::after(after);
         let mut unsettled = Vec::new();
 
@@ -99,7 +97,7 @@ async fn compare(mut survey: Survey<'_>, reserve: Reserve) -> Result<(), Replica
             } else if !page.agree(slots) {
                 // A round for a value that this node has would serve only the owners that lag. One
                 // with a full disk would lag again afterwards, while each attempt takes room.
-                let settled = page.settled(slots, partition, &survey.acceptors.owners);
+                let settled = page.settled(slots, partition, &scan.acceptors.owners);
                 let expected = match settled {
                     Some(slot) if slot == ballots_at(registers.me, slots) => continue,
                     Some(slot) => registers.acceptor.expect_copy(partition, &slot)?,
@@ -114,8 +112,8 @@ async fn compare(mut survey: Survey<'_>, reserve: Reserve) -> Result<(), Replica
         }
 
         if !planted::is("catch-up-skipped") {
-            unsettled.extend(copies.fetch(&survey, reserve).await?);
-            survey.rewrite_until_full(unsettled, reserve).await?;
+            unsettled.extend(copies.fetch(&scan, reserve).await?);
+            scan.rewrite_until_full(unsettled, reserve).await?;
         }
 
         after = page.next;

@@ -367,7 +367,7 @@ impl<'a> Proposer<'a> {
     async fn rewrite_in_rounds(&mut self, goal: Goal) -> Result<Option<Promise>, Error> {
         let unseen = self.acceptors.registers.ballots.next();
         // On a thin link the deadline is far off, for the sake of one slow attempt.
-        let retries_end = Instant::now() + super::survey::TIMEOUT;
+        let retries_end = Instant::now() + super::scan::TIMEOUT;
         loop {
             let began = Instant::now();
             let prepared = if planted::is("register-copied") {

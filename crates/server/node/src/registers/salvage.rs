@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::acceptors::Acceptors;
 use super::message::{Kept, KeptCopy, KeptPage, Subject};
-use super::survey::{TIMEOUT, has_ended};
+use super::scan::{TIMEOUT, has_ended};
 use super::{Registers, answer, lost_votes};
 
 /// A page ends with the copy that reaches this size.

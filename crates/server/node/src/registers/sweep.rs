@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use super::acceptors::{Acceptors, epoch};
 use super::digests::{self, OtherDigests};
-use super::survey::{ROUNDS_AT_ONCE, Survey, TIMEOUT, groups, has_ended};
+use super::scan::{ROUNDS_AT_ONCE, Scan, TIMEOUT, groups, has_ended};
 use super::{Registers, forward, has_registers};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::redaction::KeyName;
@@ -129,8 +129,8 @@ async fn sweep(
     if differing.is_empty() {
         return Ok(());
     }
-    let survey = Survey::new(registers, view, &differing).await?;
-    repair(survey, all_owners, worker).await
+    let scan = Scan::new(registers, view, &differing).await?;
+    repair(scan, all_owners, worker).await
 }
 
 /// Counts the owners of a partition in both rings. Those that have no vote in this node's stage may
@@ -171,14 +171,14 @@ async fn expire(registers: &Arc<Registers>, key: Bytes, worker: &Worker) {
 
 /// Compares the registers of partitions page by page, for as long as their digests differ.
 async fn repair(
-    mut survey: Survey<'_>,
+    mut scan: Scan<'_>,
     all_owners: usize,
     worker: &Worker,
 ) -> Result<(), ReplicaError> {
     let mut after = None;
     loop {
-        let page = survey.page(after).await?;
-        let acceptors = &survey.acceptors;
+        let page = scan.page(after).await?;
+        let acceptors = &scan.acceptors;
         let (agreed, differing): (Vec<_>, Vec<_>) =
             page.keys.iter().partition(|(_, slots)| page.agree(slots));
 
@@ -193,7 +193,7 @@ async fn repair(
         // Rewrite the registers that differ.
         let due = differing.into_iter().map(|(key, _)| key.clone());
         let due = due.filter(|key| !is_fresh(acceptors, key)).collect();
-        if let Err(error) = survey.rewrite(due).await {
+        if let Err(error) = scan.rewrite(due).await {
             worker.failed(format_args!("linearizable key not repaired: {error}"));
         }
 
@@ -208,14 +208,12 @@ async fn repair(
         // Under load, most digests differ only by the writes that are on their way. Without this,
         // the owners would go on to list all their registers long after the load has ended.
         let ids = Vec::from_iter(
-            survey
-                .voter_states
+            scan.voter_states
                 .iter()
                 .map(|own| PartitionId(own.partition)),
         );
         let unequal = digests::compare(acceptors, &page, &ids).await?;
-        survey
-            .voter_states
+        scan.voter_states
             .retain(|own| unequal.contains(&PartitionId(own.partition)));
         if unequal.is_empty() {
             return Ok(());

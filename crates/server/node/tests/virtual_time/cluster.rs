@@ -46,7 +46,7 @@ pub(crate) struct Network {
     requires_catch_up: bool,
     partitions: Option<u32>,
     /// Nodes that cannot catch up with registers, because their surveys fail.
-    pub(crate) failing_surveys: Arc<Mutex<BTreeSet<NodeId>>>,
+    pub(crate) failing_scans: Arc<Mutex<BTreeSet<NodeId>>>,
     /// Calls from the first node to the second get no answer.
     pub(crate) mute_links: Arc<Mutex<BTreeSet<(NodeId, NodeId)>>>,
     /// The round trip of requests between the sites, if it is not [`ROUND_TRIP`].

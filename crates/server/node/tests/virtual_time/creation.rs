@@ -186,7 +186,7 @@ async fn a_member_votes_in_partitions_that_it_gains_after_its_part_of_a_creation
     cut_off(&network, &nodes, NodeId(5)).await;
 
     // The other members become voters, and the keyspace waits for the leaver alone.
-    network.failing_surveys.lock().insert(leaver.id());
+    network.failing_scans.lock().insert(leaver.id());
     order(&nodes[0], "locks", "create linearizable")
         .await
         .unwrap();

@@ -202,9 +202,9 @@ impl ReplicaTransport for FaultyPeers {
     ) -> Answer<Bytes> {
         self.pass_link(to, limit).await?;
         let action = Request::decode(request.clone()).unwrap().action;
-        let is_survey = matches!(action, Some(Action::Survey(_)));
-        let surveys_fail = self.network.failing_surveys.lock().contains(&self.sender);
-        fail_if(is_survey && surveys_fail, "not now")?;
+        let is_scan = matches!(action, Some(Action::Scan(_)));
+        let scans_fail = self.network.failing_scans.lock().contains(&self.sender);
+        fail_if(is_scan && scans_fail, "not now")?;
 
         let reads = ListOfReads::decode(request.clone()).unwrap().reads;
         self.network

@@ -185,6 +185,6 @@ async fn a_sweep_lists_no_further_page_once_the_owners_agree() {
     sleep(Duration::from_secs(30)).await;
     assert_eq!(first(&nodes[0]), first(&nodes[1]));
 
-    let is_further = |it: &Action| matches!(it, Action::Survey(page) if page.after.is_some());
+    let is_further = |it: &Action| matches!(it, Action::Scan(page) if page.after.is_some());
     assert!(!network.actions.lock().iter().any(is_further));
 }

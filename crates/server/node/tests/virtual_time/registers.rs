@@ -180,7 +180,7 @@ async fn idle_registers_are_not_listed_and_yet_expire() {
     network.actions.lock().clear();
     sleep(Duration::from_secs(60)).await;
     assert_eq!(
-        count(&network, |action| matches!(action, Action::Survey(_))),
+        count(&network, |action| matches!(action, Action::Scan(_))),
         0
     );
     sleep(Duration::from_secs(200)).await;
@@ -237,7 +237,7 @@ async fn a_restarted_node_lists_only_the_partitions_that_differ() {
     let record = |node: &Node| node.store().register(&missed).unwrap();
     assert_eq!(record(&nodes[2]), record(&nodes[0]));
 
-    let lists = |action: &Action| matches!(action, Action::Survey(it) if it.after.is_some());
+    let lists = |action: &Action| matches!(action, Action::Scan(it) if it.after.is_some());
     assert_eq!(count(&network, lists), 0);
 }
 

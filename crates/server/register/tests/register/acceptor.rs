@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::Poll;
 
-use dynamokv_register::{Acceptor, ReadVote, Register, Slot, Survey};
+use dynamokv_register::{Acceptor, ReadVote, Register, Scan, Slot};
 use dynamokv_ring::{PartitionId, PartitionRing, Placement};
 use dynamokv_storage::engine::EVERYTHING;
 use dynamokv_storage::{
@@ -186,14 +186,14 @@ fn only_a_learner_that_has_forgotten_no_vote_is_enlisted() {
 fn a_learner_whose_later_generation_is_known_is_not_enlisted() {
     let (_, original, ring) = voter();
     original.raise_generation(ALL).unwrap();
-    let survey = Survey {
+    let scan = Scan {
         voter_states: vec![original.voter_state(ALL).unwrap()],
         after: None,
     };
 
     let disk: Arc<dyn Engine> = Arc::new(MemoryEngine::new(Family::CLUSTER));
     let emptied = open(&disk, 200);
-    emptied.survey(&ring, &survey).unwrap();
+    emptied.scan(&ring, &scan).unwrap();
     assert!(!emptied.enlist(ALL, 0).unwrap());
 }
 

@@ -31,7 +31,7 @@ struct World {
     /// Steps of the loss: the loss itself, and the survey of each other owner.
     steps: usize,
     /// The highest promise in the survey.
-    surveyed: u64,
+    scanned: u64,
 }
 
 #[derive(Clone, Default, Hash)]
@@ -62,7 +62,7 @@ impl World {
                 })
                 .to_vec(),
             steps: 0,
-            surveyed: 0,
+            scanned: 0,
         }
     }
 
@@ -123,15 +123,15 @@ impl World {
             owner.slot = Slot::default();
         } else {
             owner.voter_state.merge(owner.node, &voter_state);
-            self.surveyed = self.surveyed.max(owner.slot.promised);
+            self.scanned = self.scanned.max(owner.slot.promised);
         }
         self.steps += 1;
         if self.steps == self.owners.len() {
-            if self.surveyed == 0 || catch_up == CatchUp::WithoutRound {
+            if self.scanned == 0 || catch_up == CatchUp::WithoutRound {
                 self.promote();
             } else {
                 self.rounds.push(Round {
-                    ballot: self.surveyed + 1,
+                    ballot: self.scanned + 1,
                     ..Round::default()
                 });
             }

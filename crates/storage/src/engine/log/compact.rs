@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use super::fault::Fault;
 use super::index::Index;
-use super::policy::{Candidate, Choice, Survey};
+use super::policy::{Candidate, Choice, LogStats};
 use super::step::{Content, Step};
 use super::walk::Walk;
 use super::{Core, NAME, segment};
@@ -56,21 +56,20 @@ impl Core {
         }
 
         // Otherwise choose what to do next.
-        let mut survey = self.survey(self.free_space.free_bytes());
+        let mut stats = self.stats(self.free_space.free_bytes());
         let needed = &self.free_space.compaction_bytes;
-        needed.store(survey.retire_bytes, Ordering::Relaxed);
+        needed.store(stats.retire_bytes, Ordering::Relaxed);
         // Earlier releases can open the log only if its segments are deleted in order. That is
         // given up if it would leave the disk full.
-        survey.is_in_order =
-            survey.is_in_order && !matches!(survey.choose(), Choice::NoSpaceFor(_));
+        stats.is_in_order = stats.is_in_order && !matches!(stats.choose(), Choice::NoSpaceFor(_));
 
-        match survey.choose() {
+        match stats.choose() {
             Choice::Nothing => return Ok(false),
-            Choice::Retire => self.retire(&survey)?,
+            Choice::Retire => self.retire(&stats)?,
             Choice::Empty(number) => {
                 let segment = self.index.read().view.segments.get(&number).cloned();
                 let walk = segment.map(|segment| self.walk(&segment)).transpose()?;
-                let is_urgent = survey.is_urgent();
+                let is_urgent = stats.is_urgent();
                 *under_way = walk.map(|walk| Compaction { walk, is_urgent });
             }
             Choice::NoSpaceFor(number) => {
@@ -86,7 +85,7 @@ impl Core {
     }
 
     /// Describes the log on a disk with `free_bytes`. O(segments).
-    pub(super) fn survey(&self, free_bytes: u64) -> Survey {
+    pub(super) fn stats(&self, free_bytes: u64) -> LogStats {
         let head = self.head.lock();
         let unindexed = head.first_unindexed();
         let is_old = !head.has_format_8;
@@ -114,7 +113,7 @@ impl Core {
         let fails = |segment: &Candidate| segment.is_condemned || segment.is_unreadable;
         // Each note is in the segment and in its index file.
         let retire_bytes = 2 * NOTES as u64 * (usage.manifest_bytes() + NOTE_BYTES);
-        Survey {
+        LogStats {
             is_in_order: is_old && self.holds_format() && !candidates.iter().any(fails),
             candidates,
             bytes: segments.values().map(|s| u64::from(s.written())).sum(),
@@ -171,13 +170,13 @@ impl Core {
     }
 
     /// Deletes the segments without live data, once their copies and a manifest are durable.
-    pub(super) fn retire(&self, survey: &Survey) -> Result<()> {
-        let retired: Vec<u32> = survey.retirable().map(|segment| segment.number).collect();
+    pub(super) fn retire(&self, stats: &LogStats) -> Result<()> {
+        let retired: Vec<u32> = stats.retirable().map(|segment| segment.number).collect();
 
         // Sync the copies, with a manifest unless only the oldest segments go.
         let mut head = self.head.lock();
         let oldest = match retired.last() {
-            Some(last) if survey.is_in_order && !head.has_format_8 => last + 1,
+            Some(last) if stats.is_in_order && !head.has_format_8 => last + 1,
             _ => {
                 let manifest = manifest(&self.index.read(), head.segment.number, &retired);
                 (0..NOTES).for_each(|_| head.note(Step::Manifest(&manifest)));

@@ -353,7 +353,7 @@ impl Drop for LogEngine {
 impl Core {
     fn statistics(&self) -> EngineStatistics {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let survey = self.survey(u64::MAX);
+        let stats = self.stats(u64::MAX);
         let counters = &self.counters;
         let index_bytes = self.index.read().view.tables.memory_bytes();
         let pending = self.head.lock().pending.len() as u64;
@@ -362,11 +362,11 @@ impl Core {
             log_syncs: count(&counters.log_syncs),
             compaction_read_bytes: count(&counters.compacted),
             compaction_written_bytes: count(&counters.copied),
-            compaction_pending_bytes: survey.excess_bytes(),
+            compaction_pending_bytes: stats.excess_bytes(),
             background_errors: count(&counters.errors),
             memory_bytes: index_bytes + pending,
             write_buffer_bytes: pending,
-            table_bytes: survey.bytes,
+            table_bytes: stats.bytes,
             ..EngineStatistics::default()
         }
     }

@@ -18,7 +18,7 @@ pub(super) struct Candidate {
 
 /// The state of a log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct LogStats {
     /// The segments that have an index file, the oldest first.
     pub(super) candidates: Vec<Candidate>,
     /// Size of all segments.
@@ -68,7 +68,7 @@ const FRAMING_BYTES: u64 = 64;
 const SMALL_SEGMENTS_MAX: usize = 16;
 const SMALL_BYTES: u64 = 256 << 10;
 
-impl Survey {
+impl LogStats {
     /// Bytes of dead data beyond what the log may have. Dead data may take half of the room that is
     /// left for data, so compaction works harder as the disk fills.
     pub(super) fn excess_bytes(&self) -> u64 {
@@ -194,15 +194,15 @@ mod tests {
                 live_puts: 9,
                 ..Candidate::default()
             };
-            let survey = Survey {
+            let stats = LogStats {
                 candidates: vec![segment],
                 bytes: segment.bytes,
                 live_bytes,
                 free_bytes,
                 reserve_bytes: 10_000,
-                ..Survey::default()
+                ..LogStats::default()
             };
-            assert_eq!(survey.choose(), choice, "{free_bytes} {live_bytes}");
+            assert_eq!(stats.choose(), choice, "{free_bytes} {live_bytes}");
         }
     }
 }

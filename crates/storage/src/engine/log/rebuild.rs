@@ -64,7 +64,7 @@ impl Core {
         drop(head);
         if has_format_8 {
             // The puts after a hole have other numbers than in the last manifest.
-            self.retire(&self.survey(u64::MAX))?;
+            self.retire(&self.stats(u64::MAX))?;
         }
         self.sync()?;
 

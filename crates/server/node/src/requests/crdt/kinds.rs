@@ -26,11 +26,11 @@ const CHECK_SHARES: u32 = 4;
 pub(super) struct Evidence {
     has_searched_own_copy: bool,
     own_element: Option<ObjectKey>,
-    survey: Option<Box<Survey>>,
+    scan: Option<Box<Scan>>,
 }
 
 /// What a quorum has of a key.
-struct Survey {
+struct Scan {
     search: Search,
     has_plain_value: bool,
 }
@@ -83,22 +83,22 @@ impl CrdtRequest<'_> {
 
         // A survey beside the read knew no start. It may also have missed the elements of a new end.
         let hides_none = self.lifetime.current.start_ms == 0;
-        let holds = |it: &Survey| !needs_quorum && (hides_none || it.search.types.is_empty());
-        let survey = match self.evidence.survey.take() {
-            Some(survey) if holds(&survey) => Some(survey),
-            _ => Box::pin(self.survey(kind, is_write)).await,
+        let holds = |it: &Scan| !needs_quorum && (hides_none || it.search.types.is_empty());
+        let scan = match self.evidence.scan.take() {
+            Some(scan) if holds(&scan) => Some(scan),
+            _ => Box::pin(self.scan(kind, is_write)).await,
         };
 
         // Only a type that is seen is refused: a failure here must not make the key unwritable.
-        let Some(survey) = survey else {
+        let Some(scan) = scan else {
             return Ok(());
         };
-        let found = self.note_kinds(&survey.search);
+        let found = self.note_kinds(&scan.search);
         let other = match found.first() {
-            Some(Kind::Counter) if !found.contains(&kind) && has_text(&survey.search) => "string",
+            Some(Kind::Counter) if !found.contains(&kind) && has_text(&scan.search) => "string",
             Some(other) if !found.contains(&kind) => other.name(),
             // Its writer would expect a counter to go on from the plain number.
-            None if survey.has_plain_value => "plain value",
+            None if scan.has_plain_value => "plain value",
             _ => return Ok(()),
         };
         Err(self.wrong_type(other, kind))
@@ -154,24 +154,20 @@ impl CrdtRequest<'_> {
     }
 
     /// Surveys the key in the round trip of the read before a write.
-    pub(super) async fn survey_during<T>(
-        &mut self,
-        kind: Kind,
-        read: impl Future<Output = T>,
-    ) -> T {
-        let (replies, survey) = join(read, self.survey(kind, true)).await;
-        self.has_checked_kind |= survey.is_none();
-        self.evidence.survey = survey;
+    pub(super) async fn scan_during<T>(&mut self, kind: Kind, read: impl Future<Output = T>) -> T {
+        let (replies, scan) = join(read, self.scan(kind, true)).await;
+        self.has_checked_kind |= scan.is_none();
+        self.evidence.scan = scan;
         replies
     }
 
     /// Reads the types of the key, and for a write its plain value. Returns `None` if that fails.
-    async fn survey(&self, kind: Kind, is_write: bool) -> Option<Box<Survey>> {
+    async fn scan(&self, kind: Kind, is_write: bool) -> Option<Box<Scan>> {
         let search = self.search(all_elements(), Some(kind), CHECK_SHARES);
         let plain = async { is_write && self.has_plain_value().await.unwrap_or(false) };
         let (search, has_plain_value) = join(search, plain).await;
 
-        Some(Box::new(Survey {
+        Some(Box::new(Scan {
             search: search.ok()?,
             has_plain_value,
         }))

@@ -277,7 +277,7 @@ impl CrdtRequest<'_> {
         let reads = Vec::from_iter(wanted.map(|key| GetRequest { key, options }));
         let replies = core.coordinator.read_all(reads.into_iter(), degrade);
         let mut replies: Vec<_> = match may_be_new {
-            true => Box::pin(self.survey_during(kind, replies.collect())).await,
+            true => Box::pin(self.scan_during(kind, replies.collect())).await,
             false => replies.collect().await,
         };
         replies.sort_by_key(|(index, _)| *index);

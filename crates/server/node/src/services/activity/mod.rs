@@ -3,13 +3,13 @@
 //! Requests only count, in [`metrics`](crate::local::metrics). Once a second [`run`] compares the node with
 //! its last look: [`changes`] turns the differences into events, which the [`journal`] keeps, and
 //! [`history`] turns the counts into rates. The journal also gets the [`orders`] of other nodes. The
-//! [`survey`] counts the data while an operator asks for it.
+//! [`scan`] counts the data while an operator asks for it.
 
 mod changes;
 mod history;
 mod journal;
 pub(crate) mod orders;
-pub(crate) mod survey;
+pub(crate) mod scan;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use self::changes::Look;
 use self::history::History;
 use self::journal::Journal;
-use self::survey::Survey;
+use self::scan::Scan;
 use crate::base::Base;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::Catalog;
@@ -39,7 +39,7 @@ const REST_FACTOR: u32 = 300;
 pub(crate) struct Activity {
     pub(crate) journal: Journal,
     pub(crate) history: Mutex<History>,
-    pub(crate) survey: Survey,
+    pub(crate) scan: Scan,
     /// The number of hints for each target, as last counted.
     pub(crate) hints: Mutex<BTreeMap<NodeId, u64>>,
     /// The last look. It is kept here, so that a worker that restarts repeats no event.

@@ -54,7 +54,7 @@ impl Services {
     }
 
     pub fn read_usage(&self) -> pb::ReadUsageResponse {
-        let counted = self.activity.survey.look();
+        let counted = self.activity.scan.look();
         let rates = self
             .activity
             .history

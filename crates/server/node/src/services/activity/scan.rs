@@ -20,7 +20,7 @@ const WANTED_FOR: Duration = Duration::from_secs(60);
 const REST_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct Survey {
+pub(crate) struct Scan {
     /// The last pass, or as much of the first as is done.
     counted: Mutex<Counted>,
     looked: Mutex<Option<Instant>>,
@@ -35,7 +35,7 @@ pub(crate) struct Counted {
     pub(crate) began: Option<Instant>,
 }
 
-impl Survey {
+impl Scan {
     /// Returns what is known, and has it counted anew.
     pub(crate) fn look(&self) -> Counted {
         *self.looked.lock() = Some(Instant::now());
@@ -56,13 +56,13 @@ impl Survey {
 }
 
 /// Runs for as long as the node does.
-pub(crate) async fn run(base: &Base, survey: &Survey, quotas: &Quotas, worker: &Worker) -> Ended {
+pub(crate) async fn run(base: &Base, scan: &Scan, quotas: &Quotas, worker: &Worker) -> Ended {
     loop {
-        survey.until_wanted(worker).await;
+        scan.until_wanted(worker).await;
         let ring = base.cluster.view().current.clone();
         let owned = ring.partition_ids().filter(|id| ring.owns(base.me, *id));
         let owned: Vec<_> = owned.collect();
-        let is_first = survey.counted.lock().share == 0.0;
+        let is_first = scan.counted.lock().share == 0.0;
         let mut reader = Reader::new(base, worker);
         let mut counted = Counted {
             began: Some(Instant::now()),
@@ -70,7 +70,7 @@ pub(crate) async fn run(base: &Base, survey: &Survey, quotas: &Quotas, worker: &
         };
 
         for (done, partition) in (1..).zip(&owned) {
-            survey.until_wanted(worker).await;
+            scan.until_wanted(worker).await;
             let visit = |key: &ObjectKey, usage: Usage| {
                 quotas.largest.note(key, usage.bytes, usage.bytes);
             };
@@ -80,11 +80,11 @@ pub(crate) async fn run(base: &Base, survey: &Survey, quotas: &Quotas, worker: &
             counted.share += 1.0 / f64::from(ring.partitions());
             worker.progress(done, owned.len(), "partitions");
             if is_first && usize::is_power_of_two(done) {
-                survey.counted.lock().clone_from(&counted);
+                scan.counted.lock().clone_from(&counted);
             }
         }
 
-        *survey.counted.lock() = counted;
+        *scan.counted.lock() = counted;
         quotas.largest.sweep();
         worker.rest(REST_MIN.max(reader.busy() * REST_FACTOR)).await;
     }

@@ -1,8 +1,8 @@
 //! Compares the registers of partitions with the same owners, page by page.
 //!
 //! Each page is read from all live owners, because its purpose is to find those that differ. They
-//! must be a quorum in each partition, so that every chosen value is listed by at least one of them.
-//! The caller then runs a round for each key on which they disagree.
+//! must be a quorum in each partition, so that every chosen value is listed by at least one of
+//! them. The caller then runs a round for each key on which they disagree.
 //!
 //! While the next ring is filling, an old owner compares only the old owners. Each newcomer fills
 //! its own gaps, and further proposers would only outbid it.
@@ -122,29 +122,29 @@ impl Reserve {
 }
 
 /// A walk over one of the [`groups`].
-pub(super) struct Survey<'a> {
+pub(super) struct Scan<'a> {
     pub(super) acceptors: Acceptors<'a>,
     /// What this node knows of the partitions. Each page tells it to the other owners.
     pub(super) voter_states: Vec<VoterState>,
     quorum: Quorum,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> Scan<'a> {
     pub(super) async fn new(
         registers: &'a Registers,
         view: &Arc<View>,
         group: &[PartitionId],
     ) -> Result<Self, ReplicaError> {
         let voter_states = group.iter().map(|id| registers.acceptor.voter_state(*id));
-        let survey = Self {
+        let scan = Self {
             acceptors: Acceptors::new(registers, Arc::clone(view), group[0]),
             voter_states: voter_states.collect::<Result<_, _>>()?,
             quorum: Quorum::OfVoters,
         };
 
         // The standings are told to other owners, so a crash must not take them back.
-        survey.await_own_sync().await?;
-        Ok(survey)
+        scan.await_own_sync().await?;
+        Ok(scan)
     }
 
     /// Waits until all that this node has written in the partitions is synced.
@@ -265,11 +265,11 @@ impl<'a> Survey<'a> {
         node: NodeId,
         after: &Option<Bytes>,
     ) -> Result<(NodeId, Response), ReplicaError> {
-        let survey = dynamokv_register::Survey {
+        let scan = dynamokv_register::Scan {
             voter_states: self.voter_states.clone(),
             after: after.clone(),
         };
-        let request = self.acceptors.request(Action::Survey(survey));
+        let request = self.acceptors.request(Action::Scan(scan));
 
         let deadline = Instant::now() + TIMEOUT;
         let response = self.acceptors.ask(node, &request, deadline).await?;
