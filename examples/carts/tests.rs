@@ -12,8 +12,7 @@ use std::time::Duration;
 use dynamokv::{EngineKind, Node};
 use dynamokv_testkit::process::{self, Process};
 use dynamokv_testkit::{
-    PATIENCE, await_count, eventually, http, loopback, make_patient, patient_clock,
-    reserved_address,
+    TIMEOUT, await_count, eventually, http, loopback, make_patient, patient_clock, reserved_address,
 };
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
@@ -63,8 +62,8 @@ async fn start_here(own_node: &str, all_nodes: &[String]) -> (Node, String) {
 
     let builder = Node::builder(config).pause_clock(patient_clock());
     let node = builder.start().await.unwrap();
-    node.wait_until_next_may_go(PATIENCE).await.unwrap();
-    node.create_keyspace("carts", Default::default(), PATIENCE)
+    node.wait_until_next_may_go(TIMEOUT).await.unwrap();
+    node.create_keyspace("carts", Default::default(), TIMEOUT)
         .await
         .unwrap();
 

@@ -7,7 +7,7 @@ use pb::kv_client::KvClient;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
-use crate::stage::{Failure, PATIENCE};
+use crate::stage::{Failure, TIMEOUT};
 
 /// A client of one node.
 #[derive(Clone)]
@@ -46,8 +46,8 @@ impl Client {
             .map_err(|error| {
                 Failure::new(format!("{name} has a valid address"), "host:port", error)
             })?
-            .connect_timeout(PATIENCE)
-            .timeout(PATIENCE)
+            .connect_timeout(TIMEOUT)
+            .timeout(TIMEOUT)
             .tcp_nodelay(true);
         let channel = endpoint.connect_lazy();
         Ok(Self {

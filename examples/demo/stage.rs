@@ -167,8 +167,8 @@ impl Stage {
                     self.checked(&format!("{claim} (after {millis} ms)"));
                     return Ok(found);
                 }
-                Err(seen) if begun.elapsed() > PATIENCE => {
-                    let expected = format!("{expected}, within {} s", PATIENCE.as_secs());
+                Err(seen) if begun.elapsed() > TIMEOUT => {
+                    let expected = format!("{expected}, within {} s", TIMEOUT.as_secs());
                     return Err(Failure::new(claim, expected, seen));
                 }
                 Err(seen) if reported.elapsed() > REPORT_EVERY => {
@@ -318,7 +318,7 @@ const LEGEND: &str = "The demo talks to them over gRPC. \"do\" is an action, \"s
     answer, \"ok\" is a claim that was checked, and \"how\" explains the mechanism.";
 const TEXT_WIDTH: usize = 92;
 /// Long enough for a slow and busy machine. Every wait ends as soon as its claim holds.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// A longer wait is explained to the reader.
 const REPORT_EVERY: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(25);

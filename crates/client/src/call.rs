@@ -234,7 +234,7 @@ impl<T: Transport> Shared<T> {
         let mut latest = self.awaiting(None);
         let awaited = &mut latest.attempt;
         let mut slow_at = Some(started.start + SLOW);
-        let mut check_at = started.wait.map(|_| started.start + Silences::PATIENCE_MIN);
+        let mut check_at = started.wait.map(|_| started.start + Silences::TIMEOUT_MIN);
         loop {
             let now = Instant::now();
             if slow_at.take_if(|at| *at <= now).is_some() && awaited.is_some() {

@@ -32,7 +32,7 @@ impl<T: Transport> Drop for Awaited<'_, T> {
     fn drop(&mut self) {
         // A future may outlive its runtime, and a probe needs one.
         if let Some((node, sent)) = self.attempt
-            && sent.elapsed() >= Silences::PATIENCE_MIN
+            && sent.elapsed() >= Silences::TIMEOUT_MIN
             && Handle::try_current().is_ok()
         {
             self.shared.suspect(node);

@@ -7,11 +7,11 @@ mod coordinator;
 #[cfg(feature = "serde")]
 pub mod engine_store;
 mod idempotency;
+#[doc(hidden)]
+pub mod idle_timeout;
 mod object;
 mod object_store;
 mod pace;
-#[doc(hidden)]
-pub mod patience;
 #[cfg(feature = "serde")]
 mod remote_error;
 mod replica;

@@ -14,7 +14,7 @@ use dynamokv_storage::{Batch, Engine, Error, Family, LogEngine, LogOptions, Resu
 const FAMILY: Family = Family::OBJECTS;
 const FILE_BYTES: u32 = 4 << 10;
 const RESERVE_BYTES: u64 = 256 << 10;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn open_with(disk: &SimDisk, segment_bytes_max: u32) -> LogEngine {
     let options = LogOptions {
@@ -123,7 +123,7 @@ fn a_sync_fails_if_one_before_it_has_failed_in_another_thread() {
             // The failure is on its way to the engine until the other sync has flushed.
             let calls = watched.calls();
             failed.send(()).unwrap();
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             while watched.calls() == calls && Instant::now() < deadline {
                 thread::yield_now();
             }
@@ -131,7 +131,7 @@ fn a_sync_fails_if_one_before_it_has_failed_in_another_thread() {
         disk.fail_next_sync();
         thread::scope(|threads| {
             threads.spawn(|| planted::with(bug, || engine.sync().unwrap_err()));
-            has_failed.recv_timeout(PATIENCE).unwrap();
+            has_failed.recv_timeout(TIMEOUT).unwrap();
             let mut batch = Batch::new();
             batch.put(&FAMILY, "second", "value");
             engine.write(batch).and_then(|()| engine.sync()).is_err()
@@ -199,7 +199,7 @@ fn a_step_of_compaction_makes_few_reads_and_a_slow_one_holds_up_no_writer() {
     disk.on_read(move || {
         // Both return at once after the first read.
         let _ = reading.send(());
-        let waited = may_go.lock().unwrap().recv_timeout(PATIENCE);
+        let waited = may_go.lock().unwrap().recv_timeout(TIMEOUT);
         assert_ne!(
             waited,
             Err(mpsc::RecvTimeoutError::Timeout),
@@ -216,7 +216,7 @@ fn a_step_of_compaction_makes_few_reads_and_a_slow_one_holds_up_no_writer() {
                 assert!(reads <= READS_MAX, "{reads} reads in one step");
             }
         });
-        is_reading.recv_timeout(PATIENCE).unwrap();
+        is_reading.recv_timeout(TIMEOUT).unwrap();
         write_all(&engine, 0..1, Some("new"));
         drop(go);
     });
@@ -284,13 +284,13 @@ fn writes_and_reads_go_on_while_the_next_segment_is_created() {
     let released = Mutex::new(released);
     disk.on_create(move || {
         begin.send(()).unwrap();
-        released.lock().unwrap().recv_timeout(PATIENCE).unwrap();
+        released.lock().unwrap().recv_timeout(TIMEOUT).unwrap();
     });
 
     put(FILE_BYTES as usize);
     thread::scope(|scope| {
         scope.spawn(|| engine.sync().unwrap());
-        begun.recv_timeout(PATIENCE).unwrap();
+        begun.recv_timeout(TIMEOUT).unwrap();
         put(10);
         assert_eq!(length(&engine), 10);
         release.send(()).unwrap();

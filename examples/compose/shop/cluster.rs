@@ -10,7 +10,7 @@ use dynamokv_ring::NodeId;
 use dynamokv_storage::{DEFAULT_KEYSPACE, ObjectKey, ObjectStore};
 use tokio::time::{Instant, sleep};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) type Name = &'static str;
 
@@ -135,9 +135,9 @@ pub(crate) fn objects(node: &Node) -> &ObjectStore {
     node.coordinator().replica().store()
 }
 
-/// Repeats an attempt until it succeeds. Returns its last error after [`PATIENCE`].
+/// Repeats an attempt until it succeeds. Returns its last error after [`TIMEOUT`].
 pub(crate) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match attempt().await {
             Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(20)).await,

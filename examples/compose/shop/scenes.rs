@@ -3,7 +3,7 @@
 use dynamokv_compose::{Cart, Node, Result};
 use dynamokv_ring::TokenRange;
 
-use crate::cluster::{Cluster, Machines, PATIENCE, ensure, eventually, objects};
+use crate::cluster::{Cluster, Machines, TIMEOUT, ensure, eventually, objects};
 
 const CARTS: usize = 60;
 
@@ -110,7 +110,7 @@ async fn merge_siblings(cluster: &Cluster<impl Machines>) -> Result<()> {
 }
 
 async fn leave(cluster: &mut Cluster<impl Machines>) -> Result<()> {
-    cluster.nodes["oslo"].leave(PATIENCE).await?;
+    cluster.nodes["oslo"].leave(TIMEOUT).await?;
     ensure(
         carts_on(&cluster.nodes["oslo"])? == 0,
         "oslo has kept carts",

@@ -12,8 +12,8 @@ use crate::kv::{Store, Unanswered};
 use crate::record::Record;
 
 /// Less than the timeout of a node, which therefore goes on reading after its sender has given up.
-const PATIENCE_MIN: Duration = Duration::from_millis(100);
-pub(crate) const PATIENCE_MAX: Duration = Duration::from_millis(1_500);
+const TIMEOUT_MIN: Duration = Duration::from_millis(100);
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_millis(1_500);
 const ROUND_TRIPS_MAX: u32 = 10;
 
 /// Returns the longest time that the delete of a whole key spends between sites.
@@ -27,7 +27,7 @@ pub(crate) struct Deadline(Moment);
 
 impl Deadline {
     pub(crate) fn draw(record: &Record, dice: &mut Dice) -> Self {
-        Self(record.now() + dice.duration(PATIENCE_MIN, PATIENCE_MAX))
+        Self(record.now() + dice.duration(TIMEOUT_MIN, TIMEOUT_MAX))
     }
 
     /// Adds [`travel_max`].

@@ -61,9 +61,9 @@ impl Filling {
                 again += self.fill().await;
             }
         };
-        if timeout(PATIENCE, refill).await.is_err() {
+        if timeout(TIMEOUT, refill).await.is_err() {
             let story = format!(
-                "{taken} values filled the disks and expired; {PATIENCE:?} later only {again} \
+                "{taken} values filled the disks and expired; {TIMEOUT:?} later only {again} \
                  further ones were taken"
             );
             self.world.violate("full_disks_empty", story);
@@ -116,4 +116,4 @@ const VALUE_BYTES: usize = 16 << 10;
 const VALUES_MAX: u64 = 1_000;
 const FAILURES: u32 = 5;
 const TTL: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);

@@ -148,8 +148,8 @@ impl Nemesis {
     }
 
     /// Waits for a short-lived state of the nodes. Returns whether it holds now.
-    async fn await_moment(&mut self, patience: Duration, holds: impl Fn(&World) -> bool) -> bool {
-        let deadline = self.world.now() + patience;
+    async fn await_moment(&mut self, timeout: Duration, holds: impl Fn(&World) -> bool) -> bool {
+        let deadline = self.world.now() + timeout;
         while self.world.now() < deadline {
             for _ in 0..LOOKS {
                 if holds(&self.world) {

@@ -86,7 +86,7 @@ impl Phone {
             ..request
         };
         let carried = courier::carry(&self.world, from, (place, address), request, serve);
-        match tokio::time::timeout(PATIENCE, carried).await {
+        match tokio::time::timeout(TIMEOUT, carried).await {
             Ok(Ok(Ok(reply))) => Ok(reply),
             Ok(Ok(Err(status))) => Err(Unanswered::Status(status)),
             Ok(Err(Failure::NotSent | Failure::WrongNode)) => Err(Unanswered::NotSent),
@@ -161,4 +161,4 @@ fn shown<'a>(key: &'a [u8], item: Option<&'a ItemKey>) -> Cow<'a, str> {
 }
 
 /// How long a client waits for a reply.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);

@@ -343,8 +343,8 @@ async fn settle(world: &Arc<World>, nemesis: &mut Nemesis, beside: &mut Beside) 
     end
 }
 
-pub(crate) async fn await_rest(world: &Arc<World>, patience: Duration) -> Result<(), Vec<String>> {
-    let deadline = world.now() + patience;
+pub(crate) async fn await_rest(world: &Arc<World>, timeout: Duration) -> Result<(), Vec<String>> {
+    let deadline = world.now() + timeout;
     loop {
         match world.at_rest() {
             Ok(()) => {

@@ -223,10 +223,10 @@ impl Stage {
 
     fn await_rest(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         mut tend: impl FnMut(&mut Sim<'static>),
     ) -> Result<(), Broken> {
-        let deadline = self.record.now() + patience;
+        let deadline = self.record.now() + timeout;
         let places: Vec<usize> = (0..self.record.places()).collect();
         loop {
             self.pass(GAUGING, &mut tend)?;

@@ -506,9 +506,9 @@ impl<K: Kv> Client<K> {
                     repeated: matches!(attempt, Attempt::Retryable(.., true)),
                     ..PutRequest::default()
                 };
-                let patience = timeout_ms.filter(|_| retryable).map(u64::from);
-                let patience = patience.map_or(Duration::MAX, Duration::from_millis);
-                let reply = tokio::time::timeout(patience, self.kv.put(place, request));
+                let timeout = timeout_ms.filter(|_| retryable).map(u64::from);
+                let timeout = timeout.map_or(Duration::MAX, Duration::from_millis);
+                let reply = tokio::time::timeout(timeout, self.kv.put(place, request));
                 let reply = reply.await.unwrap_or(Err(Unanswered::Silence));
                 reply.map(|reply| {
                     (

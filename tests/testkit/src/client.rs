@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use crate::{PATIENCE, eventually, network};
+use crate::{TIMEOUT, eventually, network};
 
 /// Checks that each key reads as `v`, with an answer of all three replicas.
 pub async fn on_all_replicas(client: &Client, keys: usize) {
@@ -64,7 +64,7 @@ where
     let began = Instant::now();
     loop {
         match ask().await {
-            Err(lost) if lost.source().is_some() && began.elapsed() < PATIENCE => {}
+            Err(lost) if lost.source().is_some() && began.elapsed() < TIMEOUT => {}
             answer => return answer.unwrap().into_inner(),
         }
         tokio::time::sleep(PAUSE).await;

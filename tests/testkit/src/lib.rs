@@ -25,7 +25,7 @@ pub use clock::now_ms;
 pub use cluster::{
     cluster, cluster_with, forgetful, from_earlier_release, grow, set_keyspace, settle,
 };
-pub use dynamokv::testing::{PATIENCE, PipeListener, Pipes, eventually, holds_within};
+pub use dynamokv::testing::{PipeListener, Pipes, TIMEOUT, eventually, holds_within};
 pub use earlier_release::without_catalog;
 pub use gateway::{gateway_config, start_gateway};
 pub use node::{TestNode, config, is_recovering, loopback, memory};

@@ -12,7 +12,7 @@ pub use dynamokv_serve::ports::{Port, Ports};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{PATIENCE, PipeListener, Pipes, port};
+use crate::{PipeListener, Pipes, TIMEOUT, port};
 
 /// A connection of either network.
 pub type Stream = Box<dyn Connection + Sync>;
@@ -49,7 +49,7 @@ pub fn channel(address: &str) -> Channel {
 
 /// Returns a transport of the Rust client, for responses of up to 1 MiB.
 pub fn grpc() -> Grpc {
-    Grpc::new(PATIENCE, 1 << 20).secured(security())
+    Grpc::new(TIMEOUT, 1 << 20).secured(security())
 }
 
 /// Connects the Rust client with its default settings.

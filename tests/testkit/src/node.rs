@@ -15,7 +15,7 @@ use crate::clock::wall_clock;
 use crate::port::{self, Port};
 use crate::running::RunningNode;
 use crate::syncs::Syncs;
-use crate::{Client, PATIENCE, make_patient, patient_clock};
+use crate::{Client, TIMEOUT, make_patient, patient_clock};
 
 const SYNC_EVERY: Duration = Duration::from_millis(2);
 
@@ -210,7 +210,7 @@ impl TestNode {
 
     /// Waits until the node must stop. Returns the reason.
     pub async fn ended(&self) -> Arc<Error> {
-        let ended = tokio::time::timeout(PATIENCE, self.running().ended()).await;
+        let ended = tokio::time::timeout(TIMEOUT, self.running().ended()).await;
         ended.expect("the node ends")
     }
 

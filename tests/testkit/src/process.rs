@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::port::Port;
-use crate::{Client, PATIENCE, eventually};
+use crate::{Client, TIMEOUT, eventually};
 
 /// The example program that the tests run. Cargo builds examples together with the tests.
 pub fn program() -> PathBuf {
@@ -209,7 +209,7 @@ impl Process {
 
     /// Waits for the end of the process.
     pub async fn ended(&mut self) -> ExitStatus {
-        tokio::time::timeout(PATIENCE, self.child.wait())
+        tokio::time::timeout(TIMEOUT, self.child.wait())
             .await
             .expect("it stops")
             .unwrap()
@@ -224,7 +224,7 @@ pub async fn refusal(args: &[&str]) -> String {
 /// Runs a command that fails, as [`refusal`] does.
 pub async fn refused(mut command: Command) -> String {
     let ended = spawn(command.stderr(Stdio::piped())).wait_with_output();
-    let ended = tokio::time::timeout(PATIENCE, ended).await;
+    let ended = tokio::time::timeout(TIMEOUT, ended).await;
     let output = ended.expect("it ends").unwrap();
     assert!(!output.status.success(), "{command:?} is refused");
     String::from_utf8(output.stderr).unwrap()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dynamokv::{Error, Node};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// Longest time for which a drop waits for threads that are blocked.
 const DROP_MAX: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ impl RunningNode {
 
     /// Kills the node. Completes when none of its tasks is left.
     pub(crate) async fn kill(mut self) {
-        let ended = tokio::task::spawn_blocking(move || self.end(PATIENCE));
+        let ended = tokio::task::spawn_blocking(move || self.end(TIMEOUT));
         ended.await.unwrap();
     }
 

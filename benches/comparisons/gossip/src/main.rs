@@ -119,8 +119,8 @@ async fn until_agreed<N: Node>(nodes: &[N]) -> Result<Duration> {
     for node in nodes {
         while node.live_count().await != nodes.len() {
             ensure!(
-                began.elapsed() < PATIENCE,
-                "{}: no agreement in {PATIENCE:?}",
+                began.elapsed() < TIMEOUT,
+                "{}: no agreement in {TIMEOUT:?}",
                 N::LIBRARY
             );
             sleep(Duration::from_millis(10)).await;
@@ -138,4 +138,4 @@ const RUNS: usize = 5;
 const WARM_UP: Duration = Duration::from_secs(270);
 /// As long as the period in which `foca` asks a peer for its members.
 const COUNTED: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);

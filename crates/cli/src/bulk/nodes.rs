@@ -35,7 +35,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(480);
 /// Until then, a node that has not answered may itself be waiting for another one.
 const STEP_TIME: Duration = Duration::from_secs(7);
 /// A request is repeated for so long, in which the cluster notices a node that is down.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Limit of a page, which has at least one key with all its siblings.
@@ -129,7 +129,7 @@ impl Nodes {
     /// Sends a request until a node answers it, first to a replica of `token`.
     ///
     /// # Errors
-    /// A refusal, or the last failure if none has answered within [`PATIENCE`].
+    /// A refusal, or the last failure if none has answered within [`TIMEOUT`].
     pub(crate) async fn call<Q: Clone, A, F>(
         &self,
         token: Option<Token>,
@@ -231,13 +231,13 @@ impl Retries {
     /// Waits, the longer the longer the request has failed. Returns whether another attempt is due.
     pub(super) async fn pause(&mut self, nodes: &Nodes, cause: &str) -> bool {
         let failing = self.0.get_or_insert_with(Instant::now).elapsed();
-        if (QUIET..PATIENCE).contains(&failing) {
+        if (QUIET..TIMEOUT).contains(&failing) {
             nodes.waits.tell(cause).await;
         }
 
-        if failing < PATIENCE {
+        if failing < TIMEOUT {
             sleep((failing / 2).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }
-        failing < PATIENCE
+        failing < TIMEOUT
     }
 }

@@ -4,7 +4,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use crate::program::{Dynamokv, exit};
-use crate::support::{PATIENCE, eventually, set_keyspace, settle};
+use crate::support::{TIMEOUT, eventually, set_keyspace, settle};
 use crate::waits::{add, restart_the_two, run_until, start, start_without_two};
 
 /// Waits until the open change has so many nodes in a list.
@@ -56,7 +56,7 @@ async fn a_command_that_waits_fails_when_its_request_is_cancelled() {
         assert!(shell.json(&["ring"]).await["open"].is_null(), "{order}");
 
         let mut told = String::new();
-        let read = timeout(PATIENCE, errors.read_to_string(&mut told)).await;
+        let read = timeout(TIMEOUT, errors.read_to_string(&mut told)).await;
         assert!(
             read.is_ok() && told.contains("cancelled"),
             "{order}: {told}"
@@ -89,7 +89,7 @@ async fn a_command_keeps_waiting_when_its_request_is_planned_anew() {
 
     restart_the_two(&mut nodes).await;
     assert!(
-        timeout(PATIENCE, child.wait())
+        timeout(TIMEOUT, child.wait())
             .await
             .unwrap()
             .unwrap()
@@ -124,7 +124,7 @@ async fn a_cancelled_replacement_warns_of_the_removal_and_awaits_no_other_join()
     .await;
 
     for flags in ["--dry-run", "-yw"] {
-        let told = timeout(PATIENCE, shell.text(&["cancel", "n6", flags]))
+        let told = timeout(TIMEOUT, shell.text(&["cancel", "n6", flags]))
             .await
             .unwrap();
         assert_eq!(told.matches("n2 stays removed").count(), 1, "{told}");

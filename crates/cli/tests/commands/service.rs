@@ -9,7 +9,7 @@ use tokio::net::UnixDatagram;
 use tokio::process::Command;
 
 use crate::program::{Dynamokv, exit};
-use crate::support::{PATIENCE, cluster_with, eventually, memory, reserved_address};
+use crate::support::{TIMEOUT, cluster_with, eventually, memory, reserved_address};
 
 /// Returns the command that the systemd unit runs, with its directories in `root`.
 fn service(root: &Path, settings: &str) -> Command {
@@ -43,7 +43,7 @@ async fn a_service_starts_without_its_peers_and_outlives_a_hangup() {
     let mut node = Process::run(command.env("NOTIFY_SOCKET", path)).await;
 
     let mut message = [0; 64];
-    let received = tokio::time::timeout(PATIENCE, socket.recv(&mut message)).await;
+    let received = tokio::time::timeout(TIMEOUT, socket.recv(&mut message)).await;
     assert_eq!(&message[..received.unwrap().unwrap()], b"READY=1");
 
     node.signal("HUP").await;

@@ -7,7 +7,7 @@ use dynamokv_rpc::pb::PutRequest;
 
 use crate::program::{Dynamokv, exit};
 use crate::support::process::Process;
-use crate::support::{PATIENCE, TestNode, cluster, config, eventually, grow, http};
+use crate::support::{TIMEOUT, TestNode, cluster, config, eventually, grow, http};
 
 fn shell(nodes: &[TestNode]) -> Dynamokv {
     Dynamokv::through(nodes.iter().map(TestNode::address))
@@ -291,8 +291,8 @@ fn large(number: u8) -> String {
 /// A client with long timeouts, for busy machines, whose writes reach all replicas.
 async fn patient(nodes: &[TestNode]) -> Client {
     let config = ClientConfig {
-        timeout: PATIENCE,
-        attempt_timeout: PATIENCE,
+        timeout: TIMEOUT,
+        attempt_timeout: TIMEOUT,
         ..ClientConfig::default()
     };
     let seeds = nodes.iter().map(TestNode::address);

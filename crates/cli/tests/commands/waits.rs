@@ -8,7 +8,7 @@ use tokio::process::{Child, ChildStderr, Command};
 
 use crate::program::{Dynamokv, exit};
 use crate::support::{
-    PATIENCE, TestNode, cluster_with, config, eventually, memory, set_keyspace, settle,
+    TIMEOUT, TestNode, cluster_with, config, eventually, memory, set_keyspace, settle,
 };
 
 /// Starts nodes with configured ids. The shell uses the first one.
@@ -69,7 +69,7 @@ pub(crate) async fn run_until(
     let mut errors = BufReader::new(child.stderr.take().unwrap());
     let mut told = String::new();
     while !told.contains(wait) {
-        let read = tokio::time::timeout(PATIENCE, errors.read_line(&mut told)).await;
+        let read = tokio::time::timeout(TIMEOUT, errors.read_line(&mut told)).await;
         assert!(matches!(read, Ok(Ok(1..))), "{told}");
     }
     (child, errors)
@@ -146,8 +146,8 @@ async fn the_removal_of_a_joiner_waits_for_a_majority_as_long_as_it_is_told() {
     let remove = |wait_ms| ["remove", "n6", "--yes", "--wait-ms", wait_ms];
     assert_eq!(exit(&shell.run(&remove("3000")).await), 5);
 
-    let patience = PATIENCE.as_millis().to_string();
-    let (mut child, _errors) = run_until(&shell, &remove(&patience), "has waited for").await;
+    let timeout = TIMEOUT.as_millis().to_string();
+    let (mut child, _errors) = run_until(&shell, &remove(&timeout), "has waited for").await;
     restart_the_two(&mut nodes).await;
     nodes[3].restart().await.unwrap();
     assert!(child.wait().await.unwrap().success());
@@ -258,7 +258,7 @@ async fn a_wait_outlasts_a_connection_that_its_node_closes() {
 
     let ending = async {
         restart_the_two(&mut nodes).await;
-        tokio::time::timeout(PATIENCE, child.wait()).await
+        tokio::time::timeout(TIMEOUT, child.wait()).await
     };
     let (_, ended) = relay(&listener, &node, ending).await;
     assert!(ended.unwrap().unwrap().success());
@@ -279,7 +279,7 @@ async fn a_leave_is_not_finished_while_the_node_keeps_hints() {
     assert!(child.try_wait().unwrap().is_none());
 
     nodes[1].restart().await.unwrap();
-    let ended = tokio::time::timeout(PATIENCE, child.wait()).await;
+    let ended = tokio::time::timeout(TIMEOUT, child.wait()).await;
     assert!(ended.unwrap().unwrap().success());
     assert_eq!(nodes[3].client().hints().await, 0);
 }

@@ -5,7 +5,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::program::{Dynamokv, exit, single};
-use crate::support::{PATIENCE, eventually, gateway_config};
+use crate::support::{TIMEOUT, eventually, gateway_config};
 
 /// Returns what a watch prints before and after a command.
 async fn around(shell: &Dynamokv, watch: &str, change: &str) -> String {
@@ -19,7 +19,7 @@ async fn around(shell: &Dynamokv, watch: &str, change: &str) -> String {
         shell.text(&words(change)).await;
         output.read_to_string(&mut printed).await.unwrap();
     };
-    timeout(PATIENCE, read).await.unwrap();
+    timeout(TIMEOUT, read).await.unwrap();
 
     assert!(child.wait().await.unwrap().success(), "{line}");
     printed

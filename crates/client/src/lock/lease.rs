@@ -75,8 +75,8 @@ impl<T: Transport> Lease<T> {
             }
             other => drop(acquired.send(other.map(|_| None))),
         }
-        let patience = self.ttl.min(CLEANUP_MAX);
-        if let Err(error) = self.persist(Step::Release, patience).await {
+        let max_wait = self.ttl.min(CLEANUP_MAX);
+        if let Err(error) = self.persist(Step::Release, max_wait).await {
             tracing::debug!(%error, "releasing a lock failed");
         }
     }
@@ -135,8 +135,8 @@ impl<T: Transport> Lease<T> {
         self.grant.map_or_else(Instant::now, end)
     }
 
-    /// Takes a step again after transient errors, until `patience` has passed.
-    async fn persist(&mut self, step: Step, patience: Duration) -> Result<()> {
+    /// Takes a step again after transient errors, until `max_wait` has passed.
+    async fn persist(&mut self, step: Step, max_wait: Duration) -> Result<()> {
         let seed = self.client.shared.state.lock().random.u64(..);
         let mut pauses = Pauses::new(&self.client.shared.config, seed);
         let began = Instant::now();
@@ -146,7 +146,7 @@ impl<T: Transport> Lease<T> {
                 Step::Release => self.release().await,
             };
             match result {
-                Err(error) if error.is_transient() && began.elapsed() < patience => {
+                Err(error) if error.is_transient() && began.elapsed() < max_wait => {
                     sleep(pauses.next()).await;
                 }
                 result => return result,

@@ -8,7 +8,7 @@ use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topo
 use dynamokv_client::{Cause, Transport};
 use dynamokv_proto::pb::{GetRequest, call::Operation};
 use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
-use dynamokv_testkit::{PATIENCE, network};
+use dynamokv_testkit::{TIMEOUT, network};
 use futures_util::future::join_all;
 
 /// A store without keys.
@@ -44,7 +44,7 @@ async fn late_answers_leave_the_connection_open() {
             timeout,
         )
     };
-    get(PATIENCE).await.unwrap();
+    get(TIMEOUT).await.unwrap();
 
     valve.hold(&[Direction::ToClient]);
     for answer in join_all((0..2_000).map(|_| get(Duration::from_secs(1)))).await {
@@ -53,7 +53,7 @@ async fn late_answers_leave_the_connection_open() {
 
     valve.release();
     for _ in 0..10 {
-        get(PATIENCE).await.unwrap();
+        get(TIMEOUT).await.unwrap();
     }
     assert_eq!(valve.connections(), 1);
 }

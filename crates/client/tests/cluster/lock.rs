@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dynamokv_client::{Client, Error, Lock, Transport};
-use dynamokv_testkit::{PATIENCE, eventually};
+use dynamokv_testkit::{TIMEOUT, eventually};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
@@ -19,7 +19,7 @@ async fn version(client: &Client<impl Transport>) -> u64 {
 }
 
 async fn acquire(client: &Client<impl Transport>, ttl: Duration) -> Lock {
-    let acquired = timeout(PATIENCE, Lock::acquire(client, "lock", "ann", ttl));
+    let acquired = timeout(TIMEOUT, Lock::acquire(client, "lock", "ann", ttl));
     acquired.await.unwrap().unwrap()
 }
 
@@ -105,7 +105,7 @@ async fn a_holder_learns_that_its_key_was_replaced() {
     let (_nodes, client, _) = linearizable().await;
     let lock = acquire(&client, TTL).await;
     let replaced = client.put("lock", "operator").await.unwrap();
-    timeout(PATIENCE, lock.lost()).await.unwrap();
+    timeout(TIMEOUT, lock.lost()).await.unwrap();
     lock.release().await.unwrap();
     assert_eq!(Some(version(&client).await), replaced.version);
 }
@@ -130,7 +130,7 @@ async fn an_unknown_or_abandoned_acquisition_leaves_no_lock_behind() {
 async fn any_ttl_from_a_millisecond_on_is_accepted() {
     let (_nodes, client, _) = linearizable().await;
     let brief = acquire(&client, Duration::from_millis(1)).await;
-    timeout(PATIENCE, brief.lost()).await.unwrap();
+    timeout(TIMEOUT, brief.lost()).await.unwrap();
     let next = acquire(&client, HOUR).await;
     assert!(next.fencing_number() > brief.fencing_number());
     let ordinary = client.in_keyspace("default");

@@ -10,7 +10,7 @@ use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topo
 use dynamokv_client::{AttemptError, Cause, ErrorKind, Grpc, Reason, Transport};
 use dynamokv_proto::pb::{PutRequest, call::Operation, reply::Outcome};
 use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
-use dynamokv_testkit::{PATIENCE, eventually, network};
+use dynamokv_testkit::{TIMEOUT, eventually, network};
 use futures_util::FutureExt;
 
 const BOTH_WAYS: &[Direction] = &[Direction::ToServer, Direction::ToClient];
@@ -90,7 +90,7 @@ impl Scene {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, writes).await.unwrap()
+        tokio::time::timeout(TIMEOUT, writes).await.unwrap()
     }
 
     fn has_seen(&self, key: &str) -> bool {

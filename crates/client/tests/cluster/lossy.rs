@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dynamokv_client::{AttemptError, Cause, Client, ClientConfig, Grpc, Transport};
 use dynamokv_proto::pb::{self, call::Operation};
-use dynamokv_testkit::{PATIENCE, TestNode, cluster, eventually, network, set_keyspace};
+use dynamokv_testkit::{TIMEOUT, TestNode, cluster, eventually, network, set_keyspace};
 use futures_util::stream::{self, BoxStream};
 use tokio::sync::mpsc::Receiver;
 
@@ -131,8 +131,8 @@ impl Transport for Lossy {
 /// Returns a patient client.
 pub(crate) async fn connect(nodes: &[TestNode]) -> (Client<Lossy>, Losses) {
     let config = ClientConfig {
-        timeout: PATIENCE,
-        attempt_timeout: PATIENCE / 4,
+        timeout: TIMEOUT,
+        attempt_timeout: TIMEOUT / 4,
         ..ClientConfig::default()
     };
     connect_with(config, nodes).await

@@ -27,7 +27,7 @@ use dynamokv_client::{
 use dynamokv_proto::pb::ListKeysRequest;
 use dynamokv_proto::pb::kv_client::KvClient;
 use dynamokv_testkit::{
-    PATIENCE, TestNode, await_count, by_tier, cluster, cluster_with, eventually, grow, memory,
+    TIMEOUT, TestNode, await_count, by_tier, cluster, cluster_with, eventually, grow, memory,
     network,
 };
 use futures_util::stream::FuturesUnordered;
@@ -236,8 +236,8 @@ async fn the_ring_is_followed_when_nodes_come_and_the_seed_goes() {
 /// A client for tests that are not about time: a busy machine is no failure.
 async fn patient<'a>(nodes: impl IntoIterator<Item = &'a TestNode>) -> Client {
     let config = ClientConfig {
-        timeout: PATIENCE,
-        attempt_timeout: PATIENCE / 4,
+        timeout: TIMEOUT,
+        attempt_timeout: TIMEOUT / 4,
         ..ClientConfig::default()
     };
     let seeds = nodes.into_iter().map(TestNode::address);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dynamokv_client::ClientConfig;
 use dynamokv_testkit::proxy::{Direction, Line, Proxy};
-use dynamokv_testkit::{PATIENCE, TestNode, config, network, reserved_address};
+use dynamokv_testkit::{TIMEOUT, TestNode, config, network, reserved_address};
 
 const BYTES_PER_SECOND: u32 = 2_000_000;
 
@@ -28,10 +28,10 @@ async fn a_large_value_gets_over_a_slow_line_in_the_time_that_the_caller_gives()
     config.read_quorum = 1;
     config.write_quorum = 1;
     let node = TestNode::start(config).await;
-    assert!(node.running().wait_until_stable(PATIENCE).await);
+    assert!(node.running().wait_until_stable(TIMEOUT).await);
 
     let patient = ClientConfig {
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         ..ClientConfig::default()
     };
     let client = network::connect_with(patient, [address]);

@@ -9,7 +9,7 @@ use dynamokv::api::{Caller, NodeId, Outcomes, Request, Store, Values, concurrent
 use dynamokv::rpc::{KvFrontEnd, RunningServer, ServerBuilder, ServerConfig, Topology};
 use dynamokv_client::{ClientConfig, Error, Lock, Options, Versions, Watch};
 use dynamokv_testkit::proxy::{Direction, Proxy, Valve};
-use dynamokv_testkit::{PATIENCE, cluster, eventually, network};
+use dynamokv_testkit::{TIMEOUT, cluster, eventually, network};
 use futures_util::FutureExt;
 use tokio::time::timeout;
 
@@ -19,7 +19,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 async fn await_values(watch: &mut Watch<Versions>, expected: &[&str]) {
     loop {
-        let state = timeout(PATIENCE, watch.next()).await.unwrap();
+        let state = timeout(TIMEOUT, watch.next()).await.unwrap();
         let values = state.unwrap().unwrap().values;
         if values.iter().map(|value| &value.bytes).eq(expected) {
             return;
@@ -104,7 +104,7 @@ async fn a_standby_tells_a_rival_from_an_outage_and_waits_through_both() {
     }
 
     leader.release().await.unwrap();
-    let next = timeout(PATIENCE, standby).await.unwrap().unwrap();
+    let next = timeout(TIMEOUT, standby).await.unwrap().unwrap();
     assert!(next.fencing_number() > number);
 }
 
@@ -176,7 +176,7 @@ async fn waiters_block_no_call_leave_a_frozen_server_and_free_their_places() {
         frozen.waiters() + other.waiters() == WATCHES
     })
     .await;
-    timeout(PATIENCE, client.get("theme"))
+    timeout(TIMEOUT, client.get("theme"))
         .await
         .unwrap()
         .unwrap();

@@ -9,7 +9,7 @@ use dynamokv_api::crdt::{Element, Elements};
 use dynamokv_api::{Caller, Outcomes, concurrently};
 use dynamokv_client::{Client, ClientConfig, Done, ItemRange, Operation, Options, QuorumMode};
 use dynamokv_proto::pb::{self, call, reply::Outcome};
-use dynamokv_testkit::PATIENCE;
+use dynamokv_testkit::TIMEOUT;
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
 use tonic::Request;
@@ -20,9 +20,9 @@ use crate::keyspace::{CARTS, Keyspace, front_end, put};
 /// Returns settings without retries.
 fn config() -> ClientConfig {
     ClientConfig {
-        timeout: PATIENCE,
-        attempt_timeout: PATIENCE,
-        connect_timeout: PATIENCE,
+        timeout: TIMEOUT,
+        attempt_timeout: TIMEOUT,
+        connect_timeout: TIMEOUT,
         attempts_max: 1,
         ..ClientConfig::default()
     }

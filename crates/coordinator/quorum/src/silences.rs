@@ -67,7 +67,7 @@ struct Peer {
 
 impl Silences {
     /// No peer is quiet sooner, since a busy machine delays a thread for about so long.
-    pub const PATIENCE_MIN: Duration = Duration::from_millis(10);
+    pub const TIMEOUT_MIN: Duration = Duration::from_millis(10);
 
     /// Creates the state of a sender that knows no peer.
     pub fn new(slow_after: Duration, now: Instant) -> Self {
@@ -127,7 +127,7 @@ impl Silences {
     /// Returns when the silence of a peer becomes too long, for a request that was sent at `asked`.
     pub fn due(&self, node: NodeId, wait: Wait, asked: Instant) -> Instant {
         self.with_peer(node, |peer| {
-            self.silent_since(peer, asked) + self.patience(peer, wait)
+            self.silent_since(peer, asked) + self.timeout(peer, wait)
         })
     }
 
@@ -146,7 +146,7 @@ impl Silences {
         let since = self.stored(self.silent_since(peer, asked));
         let others_answer = peers.values().any(|it| it.heard.load(Relaxed) > since);
         if self.has_quiet() && !others_answer {
-            return Some(now + self.patience(peer, wait).max(Self::PATIENCE_MIN));
+            return Some(now + self.timeout(peer, wait).max(Self::TIMEOUT_MIN));
         }
 
         let until = self.stored(now + self.slow_after * QUIET_LASTS);
@@ -174,15 +174,15 @@ impl Silences {
     }
 
     /// A kind without a sample goes by the next slower one that has some.
-    fn patience(&self, peer: &Peer, wait: Wait) -> Duration {
+    fn timeout(&self, peer: &Peer, wait: Wait) -> Duration {
         let kinds = peer.round_trips[wait as usize..].iter();
         let usual = kinds.map(|it| it.load(Relaxed)).find(|usual| *usual > 0);
 
         // There is no upper bound: a far peer may always take longer than `slow_after`.
-        let patience = usual.map_or(self.slow_after, |usual| {
+        let timeout = usual.map_or(self.slow_after, |usual| {
             Duration::from_nanos(usual.saturating_mul(ROUND_TRIPS))
         });
-        patience.max(Self::PATIENCE_MIN)
+        timeout.max(Self::TIMEOUT_MIN)
     }
 
     fn hear(&self, peer: &Peer, now: Instant) {
@@ -258,14 +258,14 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_quiet_after_four_round_trips_and_not_before_the_least_patience() {
-        for (round_trip, patience) in [(1, 10), (20, 80), (80, 320)] {
+    fn a_peer_is_quiet_after_four_round_trips_and_not_before_the_least_timeout() {
+        for (round_trip, timeout) in [(1, 10), (20, 80), (80, 320)] {
             let (silences, at) = with_round_trips(round_trip);
             let check = |ms| silences.check(A, Wait::Read, at(0), at(ms));
 
-            assert_eq!(check(patience - 1), Some(at(patience)));
+            assert_eq!(check(timeout - 1), Some(at(timeout)));
             assert!(!silences.has_quiet());
-            assert_eq!(check(patience), None);
+            assert_eq!(check(timeout), None);
             assert!(silences.is_quiet(A) && !silences.is_quiet(B));
         }
     }
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_request_has_its_own_patience() {
+    fn each_kind_of_request_has_its_own_timeout() {
         let (silences, at) = with_round_trips(1);
         assert_eq!(silences.due(A, Wait::Write, at(0)), at(200), "no sample");
 

@@ -372,7 +372,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
             return;
         }
 
-        let patience = self.patience();
+        let timeout = self.timeout();
         let mut write_options = self.next_write_options();
 
         // A hedge needs a deadline too. If the first attempt wins, its mark does not say that it
@@ -387,7 +387,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
 
             // Marks disarm the late first attempt at a plain value, so it may take all its time.
             if is_hedge || write_options.last_writer || crdt::is_element(&request.key) {
-                window_ms = window_ms.min(milliseconds(patience));
+                window_ms = window_ms.min(milliseconds(timeout));
             }
             write_options.deadline_ms =
                 Some(owners_clock_ms.unwrap_or(now_ms).saturating_add(window_ms));
@@ -395,7 +395,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
 
         let attempt = OwnerAttempt {
             owner,
-            give_up_at: Instant::now() + patience,
+            give_up_at: Instant::now() + timeout,
             is_by_owners_clock: owners_clock_ms.is_some(),
         };
         self.open.push(attempt);
@@ -431,7 +431,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
     }
 
     /// Returns for how long an owner may be silent before the next node is asked.
-    fn patience(&self) -> Duration {
+    fn timeout(&self) -> Duration {
         let left = self.time.deadline.saturating_duration_since(Instant::now());
         if !self.has_marks {
             // Without marks, two attempts that are both applied may stay two values, so hedges must

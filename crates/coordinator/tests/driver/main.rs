@@ -22,13 +22,13 @@ use futures_util::StreamExt;
 use support::{Cluster, Fault, TestCoordinator, get, key, nothing_seen, put, put_once, texts};
 use tokio::time::Instant;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns settings for tests with sync threads, which run in real time.
 fn patient() -> Config {
     Config {
-        timeout: PATIENCE,
-        slow_after: PATIENCE / 2,
+        timeout: TIMEOUT,
+        slow_after: TIMEOUT / 2,
         ..Config::default()
     }
 }
@@ -365,7 +365,7 @@ async fn a_failing_owner_does_not_fail_forwarded_writes() {
                         tokio::time::sleep(Duration::from_millis(1)).await;
                     }
                 };
-                let failed = tokio::time::timeout(PATIENCE, failed);
+                let failed = tokio::time::timeout(TIMEOUT, failed);
                 failed.await.unwrap();
             }
             Trouble::KnowsNobody => cluster.change(|view| {

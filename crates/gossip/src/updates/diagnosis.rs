@@ -116,8 +116,8 @@ impl Diagnosis {
             self.silent_at = None;
             return None;
         }
-        let patience = gossip.config().interval * SILENCE_INTERVALS;
-        let silent_at = *self.silent_at.get_or_insert(now + patience);
+        let timeout = gossip.config().interval * SILENCE_INTERVALS;
+        let silent_at = *self.silent_at.get_or_insert(now + timeout);
         if now < silent_at || self.reported_silence || self.seeds.is_empty() {
             return None;
         }

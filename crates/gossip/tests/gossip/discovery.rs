@@ -7,7 +7,7 @@ use dynamokv_gossip::{
 };
 
 pub(crate) const ANY: &str = "127.0.0.1:0";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Limits the latency of a datagram to 1 ms of paused time. That clock jumps to the next timer even
 /// if a socket has become readable.
@@ -26,9 +26,7 @@ pub(crate) fn node(cluster: &str, name: &str) -> DiscoveryBuilder {
 
 pub(crate) async fn until(updates: &mut Updates, holds: impl Fn(&Update) -> bool) {
     let found = async { while !holds(&updates.next().await.unwrap()) {} };
-    tokio::time::timeout(PATIENCE, found)
-        .await
-        .expect("in time");
+    tokio::time::timeout(TIMEOUT, found).await.expect("in time");
 }
 
 pub(crate) fn has(value: &str) -> impl Fn(&Update) -> bool {
@@ -108,7 +106,7 @@ async fn problems_in(rounds: u64, node: &Discovery, updates: &mut Updates) -> Ve
             }
         }
     };
-    tokio::time::timeout(PATIENCE, collect)
+    tokio::time::timeout(TIMEOUT, collect)
         .await
         .expect("in time");
     problems
@@ -220,7 +218,7 @@ async fn a_node_with_all_its_keys_announces_its_stop() {
                 let _: Event = events.recv().await.unwrap();
             }
         };
-        let told = tokio::time::timeout(PATIENCE, told).await;
+        let told = tokio::time::timeout(TIMEOUT, told).await;
         assert!(told.is_ok(), "no announcement with {keys} keys");
     }
 }

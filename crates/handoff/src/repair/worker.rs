@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_antientropy::HashTrees;
-use dynamokv_coordinator::patience::call_patiently;
+use dynamokv_coordinator::idle_timeout::call_patiently;
 use dynamokv_coordinator::{Coordinator, Fence, Membership, Pace, ReplicaError, ReplicaTransport};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{ObjectStore, WriteSeq, planted};
@@ -145,17 +145,17 @@ impl Repair {
     }
 
     /// Makes a call, which gets its timeout as an argument. Gives up when no bytes have moved for
-    /// `patience`.
+    /// `idle_timeout`.
     pub(super) async fn call<R, F: Future<Output = Result<R, ReplicaError>>>(
         &self,
         to: NodeId,
-        patience: Duration,
+        timeout: Duration,
         call: impl FnOnce(Duration) -> F,
     ) -> Result<R, ReplicaError> {
         let asked = Instant::now();
-        let answer = call_patiently(patience, || self.cluster.last_progress(to), call).await;
+        let answer = call_patiently(timeout, || self.cluster.last_progress(to), call).await;
 
-        self.links.note_call(to, asked.elapsed(), patience);
+        self.links.note_call(to, asked.elapsed(), timeout);
         answer
     }
 
@@ -163,14 +163,14 @@ impl Repair {
     pub(super) async fn call_reported<R, F: Future<Output = Result<R, ReplicaError>>>(
         &self,
         to: NodeId,
-        patience: Duration,
+        timeout: Duration,
         call: impl FnOnce(Duration) -> F,
     ) -> Result<R, ReplicaError> {
         let asked = Instant::now();
-        let answer = self.call(to, patience, call).await;
+        let answer = self.call(to, timeout, call).await;
 
         let outcome = answer.as_ref().map(drop).map_err(Clone::clone);
-        self.cluster.report(to, outcome, asked, asked + patience);
+        self.cluster.report(to, outcome, asked, asked + timeout);
         answer
     }
 

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dynamokv_rpc::{Health, Listener, Result, ServerBuilder};
-use dynamokv_testkit::PATIENCE;
 use dynamokv_testkit::network::{self, Incoming};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::oneshot;
@@ -75,7 +74,7 @@ fn listen(address: SocketAddr) -> TcpListener {
 }
 
 /// Long enough for a busy machine; tests continue as soon as their condition holds.
-pub(crate) const TIMEOUT: Duration = PATIENCE;
+pub(crate) use dynamokv_testkit::TIMEOUT;
 
 pub(crate) async fn in_time<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, work)

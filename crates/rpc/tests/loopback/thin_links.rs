@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use dynamokv_coordinator::patience::{UNLIMITED, unless_stalled};
+use dynamokv_coordinator::idle_timeout::{UNLIMITED, unless_stalled};
 use dynamokv_coordinator::{ReplicaError, ReplicaTransport, ReplicaWrite};
 use dynamokv_handoff::repair::Request::{FetchRange, SendHints};
 use dynamokv_handoff::repair::Transport;
@@ -27,7 +27,7 @@ const BUFFER_BYTES: usize = 8 << 20;
 const TICK_BYTES: usize = 10_000;
 const TICK: Duration = Duration::from_millis(100);
 const LARGE_BYTES: usize = 4_000_000;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Default)]
 struct ThinLink {
@@ -138,7 +138,7 @@ impl Call {
                 }
             }
         };
-        unless_stalled(PATIENCE, || peers.last_progress(NODE), call).await
+        unless_stalled(TIMEOUT, || peers.last_progress(NODE), call).await
     }
 }
 

@@ -48,11 +48,11 @@ pub fn allowance() -> Allowance {
 }
 
 /// Runs a program for a keyspace. `job` adds its work to its second argument. Returns `None` if the
-/// program needs a lane, and has waited for `patience` in vain.
+/// program needs a lane, and has waited for `retry_timeout` in vain.
 pub async fn run<R: Send + 'static>(
     slices: &TimeSlices,
     keyspace: &str,
-    patience: Duration,
+    retry_timeout: Duration,
     job: impl Fn(Allowance, &mut u64) -> Result<R, Exceeded> + Send + 'static,
 ) -> Option<Result<R, Exceeded>> {
     consume_budget().await;
@@ -71,7 +71,7 @@ pub async fn run<R: Send + 'static>(
     let keyspace = keyspace.to_owned();
     let mut task = JoinSet::new();
     task.spawn(async move {
-        let lane = enter(&keyspace, patience).await?;
+        let lane = enter(&keyspace, retry_timeout).await?;
         Some(lane.run(move || job(allowance(), &mut 0)).await)
     });
     task.join_next().await?.ok()?
@@ -86,9 +86,9 @@ pub(crate) async fn append(out: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-async fn enter(keyspace: &str, patience: Duration) -> Option<Lane> {
+async fn enter(keyspace: &str, retry_timeout: Duration) -> Option<Lane> {
     let entered = Lanes::of_process().enter(keyspace);
-    tokio::time::timeout(patience, entered).await.ok()
+    tokio::time::timeout(retry_timeout, entered).await.ok()
 }
 
 impl Keyspace<'_> {

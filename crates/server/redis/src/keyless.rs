@@ -90,9 +90,9 @@ impl Keyspace<'_> {
         let mut stamp = Stamp::default();
         stamp.version = 1;
         let context = about::context();
-        let patience = self.front.config.timeout * 2;
+        let retry_timeout = self.front.config.timeout * 2;
         let slices = &self.front.slices;
-        let ran = heavy::run(slices, self.name, patience, move |allowance, work| {
+        let ran = heavy::run(slices, self.name, retry_timeout, move |allowance, work| {
             let key = match &name {
                 Some(name) => Key::new(name.clone(), None, context),
                 None => Key::none(context),

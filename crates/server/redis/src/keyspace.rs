@@ -212,9 +212,9 @@ impl<'a> Keyspace<'a> {
 
             failures += 1;
             let pause = PAUSES.after(failures);
-            let patience = self.patience(&failure, is_in_doubt);
-            if patience.is_none_or(|patience| began.elapsed() + pause > patience) {
-                self.is_failing.fetch_or(patience.is_some(), Relaxed);
+            let retry_timeout = self.retry_timeout(&failure, is_in_doubt);
+            if retry_timeout.is_none_or(|retry_timeout| began.elapsed() + pause > retry_timeout) {
+                self.is_failing.fetch_or(retry_timeout.is_some(), Relaxed);
                 return Err(match (is_in_doubt, can_write) {
                     (false, _) => failure.into(),
                     (true, false) => interrupted().into(),
@@ -242,7 +242,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns for how long a request is repeated after such a failure; `None` if that cannot help.
-    fn patience(&self, failure: &Failure, is_in_doubt: bool) -> Option<Duration> {
+    fn retry_timeout(&self, failure: &Failure, is_in_doubt: bool) -> Option<Duration> {
         use ErrorKind::{Internal, NotApplied, Overloaded, Unknown};
         use Reason::{DiskFull, FeatureOff, Forgotten, MemoryFull, RateQuota};
         let timeout = self.front.config.timeout;

@@ -70,8 +70,8 @@ impl Window {
         }
 
         // The writes do not depend on it, so it holds them up no longer than a quick round would.
-        let patience = keyspace.front.config.timeout / ROUNDS_PER_TIMEOUT;
-        let _ = timeout(patience, keyspace.announce(keys)).await;
+        let max_wait = keyspace.front.config.timeout / ROUNDS_PER_TIMEOUT;
+        let _ = timeout(max_wait, keyspace.announce(keys)).await;
     }
 
     /// Returns `false` if a round cannot help. A lone command pays only for this check.

@@ -21,7 +21,7 @@ use crate::world::World;
 use crate::{courier, size};
 
 /// How long the sender of a plain request waits.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The connections of one client.
 #[derive(Clone)]
@@ -84,9 +84,7 @@ impl Line {
             let request = request.clone();
             async move { parts.service().send::<Values>(&Trusted, request).await }
         };
-        let carried = self
-            .carry(self.address(place), PATIENCE, false, serve)
-            .await;
+        let carried = self.carry(self.address(place), TIMEOUT, false, serve).await;
         carried.map_err(|error| error.failure)?
     }
 

@@ -299,8 +299,8 @@ impl Scenario<'_> {
     }
 
     /// Returns whether a condition holds in time.
-    async fn wait(&self, patience: Duration, every: Duration, holds: impl Fn() -> bool) -> bool {
-        let deadline = self.world.now() + patience;
+    async fn wait(&self, timeout: Duration, every: Duration, holds: impl Fn() -> bool) -> bool {
+        let deadline = self.world.now() + timeout;
         while !holds() && self.world.now() < deadline {
             sleep(every).await;
         }

@@ -240,10 +240,10 @@ impl<'a, K: Kv> Caller<'a, K> {
         let cluster = self.cluster;
         let other = self.any_place();
         let attempt = self.further_attempt();
-        let patience = Duration::from_millis((1 << self.dice.below(6)) - 1);
+        let timeout = Duration::from_millis((1 << self.dice.below(6)) - 1);
         let second = async {
-            if !patience.is_zero() {
-                sleep(patience).await;
+            if !timeout.is_zero() {
+                sleep(timeout).await;
             }
             cluster.attempt(other, write, attempt).await
         };

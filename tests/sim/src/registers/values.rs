@@ -122,12 +122,12 @@ impl Values {
         let keys: Vec<usize> = self.0.lock().keys().copied().collect();
         // With expiry the clocks have just been corrected, and the nodes must notice that.
         let plan = cluster.record.plan();
-        let patience = match plan.has(Fault::Expiry) {
+        let timeout = match plan.has(Fault::Expiry) {
             true => CLOCKS_COMPARED,
             false => Duration::ZERO,
         };
         for key in keys {
-            let deadline = cluster.record.now() + patience;
+            let deadline = cluster.record.now() + timeout;
             while self.read(cluster, cluster.places[0], key).await.is_none() {
                 if cluster.record.now() >= deadline {
                     cluster.broken(NAME, &name(key), "it is not readable");

@@ -107,7 +107,7 @@ impl Kv for Grpc {
 async fn answered<R>(
     asked: impl Future<Output = Result<Response<R>, Status>>,
 ) -> Result<R, Unanswered> {
-    match timeout(PATIENCE, asked).await {
+    match timeout(TIMEOUT, asked).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
         Ok(Err(status)) => Err(unanswered(status)),
         Err(_) => Err(Unanswered::Silence),
@@ -131,7 +131,7 @@ fn unanswered(status: Status) -> Unanswered {
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// How long a client waits for a reply.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 #[cfg(test)]
 mod tests {

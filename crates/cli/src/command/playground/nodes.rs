@@ -30,7 +30,7 @@ const GOSSIP_INTERVAL_MS: u64 = 200;
 const PARTITIONS: u32 = 64;
 /// The Redis database of the keyspace `default`. Those below it stay linearizable.
 const DATABASE: u32 = 16;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct Nodes {
@@ -92,7 +92,7 @@ impl Nodes {
             .flat_map(|(_, node)| node)
             .all(is_settled)
         {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 return Err(failed(
                     "the nodes have not formed a cluster within a minute",
                 ));
@@ -290,7 +290,7 @@ impl Nodes {
                         reason: StorageError::InUse { .. },
                         ..
                     },
-                ) if began.elapsed() < PATIENCE / 6 => sleep(PAUSE).await,
+                ) if began.elapsed() < TIMEOUT / 6 => sleep(PAUSE).await,
                 started => {
                     return started.map_err(|error| failed(format!("{}: {error}", shown.name)));
                 }

@@ -15,7 +15,7 @@ use super::data::Data;
 use super::doors::{Answer, Call, Entrance, Place, Site, States};
 use super::events::Event;
 use super::refusals;
-use crate::support::{PATIENCE, holds_within};
+use crate::support::{TIMEOUT, holds_within};
 
 /// Why a key has not reached the end of its scenario.
 #[derive(Debug)]
@@ -211,7 +211,7 @@ impl Key<'_> {
     /// Skips the states before that of these writes, since a delete of several parts is not atomic.
     pub(crate) async fn await_state(&self, watch: &mut States<'_>, writes: &[u8]) -> Step {
         let expected = self.place.data.after(writes);
-        while let Ok(Some(state)) = timeout(PATIENCE, watch.next()).await {
+        while let Ok(Some(state)) = timeout(TIMEOUT, watch.next()).await {
             if state.map_err(Stop::Refused)? == expected {
                 return Ok(());
             }
@@ -223,7 +223,7 @@ impl Key<'_> {
     pub(crate) async fn await_full_keyspace(&self) -> Step {
         let mut new = self.place.clone();
         let mut refusal = None;
-        holds_within(PATIENCE, async || {
+        holds_within(TIMEOUT, async || {
             new.key.push('x');
             refusal = self
                 .site
@@ -259,7 +259,7 @@ impl Key<'_> {
         sleep(Duration::from_secs(1)).await;
 
         let is_gone = async || self.site.is_gone(place).await;
-        let has_expired = holds_within(PATIENCE, is_gone).await;
+        let has_expired = holds_within(TIMEOUT, is_gone).await;
         has_expired
             .then_some(())
             .ok_or_else(|| Stop::Wrong(format!("{} does not expire", place.key)))

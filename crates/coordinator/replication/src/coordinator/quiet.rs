@@ -112,7 +112,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     /// Completes when another node is quiet. The caller has asked it at `asked`, and drops this
     /// future at the answer.
     pub async fn until_quiet(&self, node: NodeId, wait: Wait, asked: Instant) {
-        let mut next = Some(asked + Silences::PATIENCE_MIN);
+        let mut next = Some(asked + Silences::TIMEOUT_MIN);
         while let Some(at) = next {
             sleep_until(at).await;
             next = self.shared.check_silence(node, wait, asked);

@@ -91,7 +91,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let partition = view.read_ring().partition_of(token);
         let began = Instant::now();
         let mut slow = began + self.shared.config.slow_after;
-        let mut check_at = Some(began + Silences::PATIENCE_MIN);
+        let mut check_at = Some(began + Silences::TIMEOUT_MIN);
         let mut calls = Calls::new();
         let mut found = BTreeMap::new();
 

@@ -84,7 +84,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let (deadline, _permit) =
             self.admit_read(&self.shared.membership.view(), began, options)?;
         let mut attempts = Attempts::new(tokens.first, deadline);
-        let patience = ((deadline - began) / 4).max(self.shared.config.copy_timeout_min());
+        let timeout = ((deadline - began) / 4).max(self.shared.config.copy_timeout_min());
 
         loop {
             let (guard, view) = self.shared.begin();
@@ -93,7 +93,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             let leader = Q::OWN_FIRST.then_some(view.me);
             let op = ScanOp::new(partitions, quorum, leader);
             let (scanned, refused_by) = self
-                .run_scan(&view, op, scan, began + patience, deadline)
+                .run_scan(&view, op, scan, began + timeout, deadline)
                 .await;
             drop(guard);
 

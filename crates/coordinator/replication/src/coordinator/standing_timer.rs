@@ -25,7 +25,7 @@ struct State {
 impl StandingTimer {
     /// Returns when a request that is sent `now` first checks for quiet peers.
     pub(super) fn first_check(&self, now: Instant) -> Instant {
-        let due = now + Silences::PATIENCE_MIN;
+        let due = now + Silences::TIMEOUT_MIN;
         let Some(mut state) = self.0.try_lock() else {
             return due;
         };

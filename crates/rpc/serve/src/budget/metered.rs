@@ -254,10 +254,10 @@ async fn wait(
 ) -> Result<(), Failure> {
     let is_write = request.method().is_write();
     let longest = if is_write { WRITE_WAIT_MAX } else { WAIT_MAX };
-    let patience = request
+    let max_wait = request
         .timeout
         .map_or(longest, |timeout| longest.min(timeout / 2));
-    charge.wait(bytes, began + patience).await?;
+    charge.wait(bytes, began + max_wait).await?;
     // A large value takes milliseconds. Without this, one read would start the next, and timers and
     // sockets would wait for all of them.
     tokio::task::yield_now().await;

@@ -21,7 +21,7 @@ use crate::connections::{connect, exchange};
 use crate::fixed::Fixed;
 use crate::{Answer, call};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A store without keys, in which nothing ever changes.
 #[derive(Default)]
@@ -183,7 +183,7 @@ async fn a_waiter_leaves_room_for_others_and_ends_with_its_connection_or_server(
     let wait = async || {
         let mut waiter = connect(&server).await;
         waiter.write_all(WATCH.as_bytes()).await.unwrap();
-        timeout(PATIENCE, store.arrived.notified()).await.unwrap();
+        timeout(TIMEOUT, store.arrived.notified()).await.unwrap();
         waiter
     };
 
@@ -194,10 +194,10 @@ async fn a_waiter_leaves_room_for_others_and_ends_with_its_connection_or_server(
     assert!(read.starts_with("HTTP/1.1 404"), "{read}");
 
     drop(first);
-    timeout(PATIENCE, store.waiters.closed()).await.unwrap();
+    timeout(TIMEOUT, store.waiters.closed()).await.unwrap();
 
     let mut second = wait().await;
-    timeout(PATIENCE, server.stop(2 * PATIENCE)).await.unwrap();
+    timeout(TIMEOUT, server.stop(2 * TIMEOUT)).await.unwrap();
     let ended = exchange(&mut second, "", 0).await;
     assert!(ended.starts_with("HTTP/1.1 503"), "{ended}");
 }

@@ -88,8 +88,8 @@ impl Base {
     /// # Errors
     /// After the usual timeout, when the sender has given up.
     pub(crate) async fn admit_copy(&self) -> Result<(), ReplicaError> {
-        let patience = Duration::from_millis(self.config.timeout_ms);
-        let is_admitted = self.blocking.admit_write(patience).await;
+        let timeout = Duration::from_millis(self.config.timeout_ms);
+        let is_admitted = self.blocking.admit_write(timeout).await;
         is_admitted.then_some(()).ok_or_else(stalled)
     }
 

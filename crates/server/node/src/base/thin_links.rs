@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dynamokv_coordinator::Membership;
-use dynamokv_coordinator::patience::{UNLIMITED, unless_stalled};
+use dynamokv_coordinator::idle_timeout::{UNLIMITED, unless_stalled};
 use dynamokv_ring::NodeId;
 use tokio::time::Instant;
 

@@ -240,7 +240,7 @@ async fn pass_on(
 async fn until_skipped(acceptors: &Acceptors<'_>, node: NodeId) {
     let registers = acceptors.registers;
     let asked = Instant::now();
-    sleep(Silences::PATIENCE_MIN.min(registers.slow())).await;
+    sleep(Silences::TIMEOUT_MIN.min(registers.slow())).await;
 
     let failed_probe = async {
         sleep_until(asked + registers.slow()).await;
@@ -265,7 +265,7 @@ async fn until_quiet(acceptors: &Acceptors<'_>, node: NodeId, mut asked: Instant
         let now = Instant::now();
         let due = Instant::from_std(silences.due(node, Wait::Relay, asked.into_std()));
         if now < due {
-            sleep_until(due.min(now + Silences::PATIENCE_MIN)).await;
+            sleep_until(due.min(now + Silences::TIMEOUT_MIN)).await;
             continue;
         }
 
@@ -278,7 +278,7 @@ async fn until_quiet(acceptors: &Acceptors<'_>, node: NodeId, mut asked: Instant
         .await;
 
         // A ping that fails at once must not be repeated at once.
-        asked = Instant::now() + Silences::PATIENCE_MIN;
+        asked = Instant::now() + Silences::TIMEOUT_MIN;
     }
 }
 

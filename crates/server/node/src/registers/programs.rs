@@ -336,9 +336,9 @@ pub(crate) async fn in_turn<R: Send + 'static>(
     key: &ObjectKey,
     job: impl Fn(Allowance, &mut u64) -> Result<R, Exceeded> + Send + 'static,
 ) -> Result<R, Error> {
-    let patience = Duration::from_millis(registers.config.timeout_ms);
+    let timeout = Duration::from_millis(registers.config.timeout_ms);
     let keyspace = key.keyspace().as_str();
-    let failure = match heavy::run(&registers.slices, keyspace, patience, job).await {
+    let failure = match heavy::run(&registers.slices, keyspace, timeout, job).await {
         Some(Ok(result)) => return Ok(result),
         Some(Err(exceeded)) => Failure::malformed(exceeded.to_string()),
         None => Failure::new(ErrorKind::Overloaded, Reason::Overloaded, heavy::NO_LANE),

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynamokv_coordinator::patience::call_patiently;
+use dynamokv_coordinator::idle_timeout::call_patiently;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_gossip::{Gossip, RingState, Status};
 use dynamokv_ring::{NodeId, PartitionId};

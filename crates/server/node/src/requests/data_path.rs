@@ -81,12 +81,12 @@ impl DataPath {
     }
 
     /// Looks for a live item of a key in a range of this node's copy. Returns `None` if the node is
-    /// no owner, or gets no thread for the scan within `patience`.
+    /// no owner, or gets no thread for the scan within `max_wait`.
     pub(super) async fn find_own_item(
         &self,
         key: &ObjectKey,
         range: &ItemRange,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Option<Option<ScannedRecord>> {
         let is_owner = || self.cluster.view().answers(key.token());
         if !is_owner() {
@@ -94,7 +94,7 @@ impl DataPath {
         }
 
         let scan = async { is_owner().then(|| items::first_live(self, key, range)) };
-        timeout(patience, self.blocking.run(scan)).await.ok()?
+        timeout(max_wait, self.blocking.run(scan)).await.ok()?
     }
 
     /// Runs this node's part of a scan that was planned with `view`. The ring may change while the

@@ -121,17 +121,17 @@ async fn check(
     obstacle: Obstacle,
     options: &Options,
 ) -> Result<(), Error> {
-    let patience = core.timeout(options) / SHARES;
+    let max_wait = core.timeout(options) / SHARES;
     let (own_range, range) = match obstacle {
         Obstacle::Crdt => (all_elements(), lifetime_and_elements()),
         Obstacle::CrdtOrItems => (ItemRange::default(), ItemRange::default()),
     };
-    if let Some(None) = core.find_own_item(key, &own_range, patience).await {
+    if let Some(None) = core.find_own_item(key, &own_range, max_wait).await {
         return Ok(());
     }
 
     let options = Options {
-        timeout: Some(patience),
+        timeout: Some(max_wait),
         ..Options::default()
     };
     match Box::pin(confirm(core, keyspace, key, range, options)).await {

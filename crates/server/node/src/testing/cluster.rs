@@ -7,7 +7,7 @@ use dynamokv_api::KeyspaceSettings;
 use dynamokv_client::{Client, ClientConfig};
 use dynamokv_storage::{Engine, Family, MemoryEngine};
 
-use super::{NodeOnPipes, PATIENCE, World, eventually, holds_within};
+use super::{NodeOnPipes, TIMEOUT, World, eventually, holds_within};
 use crate::cuttable_network::{CutOff, Plug};
 use crate::local::config::FORMER_SELF;
 use crate::{EngineKind, Node, NodeConfig};
@@ -26,7 +26,7 @@ const UNCERTAINTY_MAX: Duration = Duration::from_millis(100);
 ///
 /// # Panics
 /// Each method fails the test if a number names no node, or if what it waits for does not happen
-/// within [`PATIENCE`] of paused time.
+/// within [`TIMEOUT`] of paused time.
 pub struct Cluster {
     world: Arc<World>,
     members: Vec<Member>,
@@ -126,7 +126,7 @@ impl Cluster {
     /// If [`Node::create_keyspace`] fails.
     pub async fn create_keyspace(&self, name: &str, settings: KeyspaceSettings) {
         for node in self.running() {
-            if let Err(error) = node.create_keyspace(name, settings, PATIENCE).await {
+            if let Err(error) = node.create_keyspace(name, settings, TIMEOUT).await {
                 panic!("{error}");
             }
         }

@@ -25,7 +25,7 @@ mod wait;
 mod world;
 
 pub use cluster::Cluster;
-pub use wait::{PATIENCE, eventually, holds_within};
+pub use wait::{TIMEOUT, eventually, holds_within};
 
 // For the test kit of the workspace, whose nodes also have failing disks, wrong clocks and proxies.
 #[doc(hidden)]

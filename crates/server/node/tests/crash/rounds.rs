@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use dynamokv_testkit::process::{Machine, Process, spawn};
 use dynamokv_testkit::seeded_rng::SeededRng;
-use dynamokv_testkit::{PATIENCE, await_count};
+use dynamokv_testkit::{TIMEOUT, await_count};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
@@ -94,10 +94,10 @@ pub async fn run<K: Keys>(kills: usize, engine: &str, durability: &str) {
 }
 
 async fn start_and_check(directory: &Path, options: &[&str], keys: &mut impl Keys) -> Process {
-    let started = timeout(PATIENCE, Process::start(directory, options)).await;
+    let started = timeout(TIMEOUT, Process::start(directory, options)).await;
     let node = started.expect("the node starts");
 
-    let checked = timeout(PATIENCE, keys.check(&node)).await;
+    let checked = timeout(TIMEOUT, keys.check(&node)).await;
     checked.expect("the node answers the reads");
     node
 }
@@ -112,7 +112,7 @@ async fn write<K: Keys>(
 ) -> K::Writer {
     loop {
         // A write to a killed node may get neither an answer nor an error.
-        let written = timeout(PATIENCE, K::write(&mut writer, &address, &mut rng)).await;
+        let written = timeout(TIMEOUT, K::write(&mut writer, &address, &mut rng)).await;
         if let Err(status) = written.unwrap_or_else(|_| Err(Status::deadline_exceeded("silence"))) {
             assert!(
                 ending.load(Ordering::SeqCst),

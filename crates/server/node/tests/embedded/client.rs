@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dynamokv::client::{Client, ClientConfig, Context, Error, Lock, Operation, Outcome, Reason};
 use dynamokv::rpc::security::Access;
-use dynamokv_testkit::{PATIENCE, TestNode, cluster, config, network, set_keyspace};
+use dynamokv_testkit::{TIMEOUT, TestNode, cluster, config, network, set_keyspace};
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt, TryStreamExt};
 use tokio::time::{Instant, sleep, timeout};
@@ -35,7 +35,7 @@ pub(super) fn assert_stopped(error: &Error) {
 async fn locks(nodes: &[TestNode]) -> Client {
     let created = nodes.iter().map(|node| {
         let node = node.running();
-        node.create_linearizable_keyspace("locks", PATIENCE)
+        node.create_linearizable_keyspace("locks", TIMEOUT)
     });
     try_join_all(created).await.unwrap();
     local(&nodes[0]).in_keyspace("locks")
@@ -198,7 +198,7 @@ async fn calls_watches_and_waits_for_locks_fail_once_the_node_has_stopped() {
         };
         let rival = Lock::acquire(&locks, "lock", "bob", TTL);
         let ended = async { tokio::join!(watch.next(), rival, stop, lock.lost()) };
-        let (state, rival, ..) = timeout(PATIENCE, ended).await.unwrap();
+        let (state, rival, ..) = timeout(TIMEOUT, ended).await.unwrap();
 
         assert_stopped(&state.unwrap().unwrap_err());
         assert!(watch.next().await.is_none());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dynamokv::storage::Error as StorageError;
 use dynamokv::{EngineKind, Error, Node, NodeBuilder, NodeConfig};
 use dynamokv_testkit::{
-    PATIENCE, TestNode, cluster, cluster_with, config, eventually, http, memory, on_all_replicas,
+    TIMEOUT, TestNode, cluster, cluster_with, config, eventually, http, memory, on_all_replicas,
     patient_clock, reserved_address, settle,
 };
 use futures_util::FutureExt;
@@ -30,11 +30,11 @@ async fn the_wait_for_the_probe_tells_why_it_fails() {
 
     nodes[0].restart().await.unwrap();
     let joiner = joiner.running();
-    joiner.wait_until_next_may_go(PATIENCE).await.unwrap();
+    joiner.wait_until_next_may_go(TIMEOUT).await.unwrap();
     assert!(joiner.parts().next_may_go());
 
-    joiner.leave(PATIENCE).await.unwrap();
-    let waited = joiner.wait_until_next_may_go(PATIENCE).await;
+    joiner.leave(TIMEOUT).await.unwrap();
+    let waited = joiner.wait_until_next_may_go(TIMEOUT).await;
     assert!(matches!(*waited.unwrap_err(), Error::Left));
 }
 
@@ -53,19 +53,19 @@ async fn a_leave_hands_the_data_over_and_a_shutdown_does_not_leave() {
 
     nodes[2].restart().await.unwrap();
     for _ in 0..2 {
-        nodes[3].running().leave(PATIENCE).await.unwrap();
+        nodes[3].running().leave(TIMEOUT).await.unwrap();
     }
     nodes[3].stop().await;
     settle(&nodes, 3).await;
     let returned = nodes[2].running();
-    returned.wait_until_next_may_go(PATIENCE).await.unwrap();
+    returned.wait_until_next_may_go(TIMEOUT).await.unwrap();
     on_all_replicas(&nodes[0].client(), 20).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_only_member_cannot_leave() {
     let nodes = cluster(1).await;
-    let refusal = nodes[0].running().leave(PATIENCE).await.unwrap_err();
+    let refusal = nodes[0].running().leave(TIMEOUT).await.unwrap_err();
     assert!(matches!(*refusal, Error::CannotLeave { .. }));
     assert!(refusal.to_string().contains("only member"), "{refusal}");
 }
@@ -97,7 +97,7 @@ async fn no_caller_waits_for_a_node_that_is_loading_its_state() {
 
 async fn start(builder: NodeBuilder) -> Node {
     let node = builder.start().await.unwrap();
-    node.wait_until_next_may_go(PATIENCE).await.unwrap();
+    node.wait_until_next_may_go(TIMEOUT).await.unwrap();
     node
 }
 
@@ -184,7 +184,7 @@ async fn a_node_whose_id_is_destroyed_recovers_in_place_of_its_former_self() {
 
     let node = node.recover(damage()).await.unwrap();
     assert_ne!(node.id(), id);
-    node.wait_until_next_may_go(PATIENCE).await.unwrap();
+    node.wait_until_next_may_go(TIMEOUT).await.unwrap();
     assert_eq!(client.get("key").await.unwrap().values[0].bytes, "value");
 }
 
@@ -203,11 +203,11 @@ async fn a_node_runs_in_a_local_set() {
     let directory = tempfile::tempdir().unwrap();
     let life = async {
         let node = single(directory.path()).start().await.unwrap();
-        let created = node.create_linearizable_keyspace("locks", PATIENCE);
+        let created = node.create_linearizable_keyspace("locks", TIMEOUT);
         created.await.unwrap();
-        node.wait_until_next_may_go(PATIENCE).await.unwrap();
+        node.wait_until_next_may_go(TIMEOUT).await.unwrap();
         node.client().put("tea", "green").await.unwrap();
-        assert!(node.leave(PATIENCE).await.is_err());
+        assert!(node.leave(TIMEOUT).await.is_err());
         node.shutdown().await.unwrap();
     };
     tokio::task::LocalSet::new().run_until(life).await;
@@ -234,6 +234,6 @@ async fn the_probes_are_answered_while_the_store_restarts() {
     let (recovered, ()) = tokio::join!(node.recover(failure), probing);
 
     let node = recovered.unwrap();
-    node.wait_until_next_may_go(PATIENCE).await.unwrap();
+    node.wait_until_next_may_go(TIMEOUT).await.unwrap();
     assert_eq!(http::get(&address, "/metrics").await.0, 200);
 }

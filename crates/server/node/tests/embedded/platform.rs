@@ -7,7 +7,7 @@ use std::time::Duration;
 use dynamokv::cuttable_network::{CutOff, Plug};
 use dynamokv::testing::{NodeOnPipes, World, eventually, holds_within};
 use dynamokv::{Error, KeyspaceSettings, Node, NodeBuilder};
-use dynamokv_testkit::{PATIENCE, patient_clock, reserved_address};
+use dynamokv_testkit::{TIMEOUT, patient_clock, reserved_address};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -64,7 +64,7 @@ impl Platform {
     async fn start_all(&self, count: usize) -> Vec<NodeOnPipes> {
         let nodes = join_all((0..count).map(|_| self.start())).await;
         for node in &nodes {
-            node.wait_until_next_may_go(PATIENCE).await.unwrap();
+            node.wait_until_next_may_go(TIMEOUT).await.unwrap();
         }
         await_members(&nodes[0], count).await;
         nodes
@@ -114,7 +114,7 @@ async fn a_rolling_update_by_kills_needs_no_operator() {
     let mut new = Vec::new();
     for old in old {
         let node = platform.start().await;
-        node.wait_until_next_may_go(PATIENCE).await.unwrap();
+        node.wait_until_next_may_go(TIMEOUT).await.unwrap();
         assert_eq!(node.members().len(), 4, "the last victim is removed");
         new.push(node);
         platform.kill(old).await;
@@ -148,7 +148,7 @@ async fn removed_copies_in_memory_rejoin_with_the_writes_that_only_they_have() {
 
     assert_ne!(nodes[4].id(), id);
     assert!(nodes[4].ended().now_or_never().is_none());
-    nodes[4].wait_until_next_may_go(PATIENCE).await.unwrap();
+    nodes[4].wait_until_next_may_go(TIMEOUT).await.unwrap();
     assert!(!client.get("0").await.unwrap().is_empty());
 }
 
@@ -195,14 +195,14 @@ async fn replicas_grow_with_the_copies_and_a_leave_strands_none() {
 
     for expected in [2, 3, 3] {
         let node = platform.start().await;
-        node.wait_until_next_may_go(PATIENCE).await.unwrap();
+        node.wait_until_next_may_go(TIMEOUT).await.unwrap();
         assert_eq!(replicas(&node), expected);
         nodes.push(node);
     }
 
     // All ask at once, before any has heard of the others.
     await_members(&nodes[0], 4).await;
-    let leaves = join_all(nodes.iter().map(|node| node.leave(PATIENCE))).await;
+    let leaves = join_all(nodes.iter().map(|node| node.leave(TIMEOUT))).await;
     let refused = nodes.iter().zip(leaves);
     let refused = Vec::from_iter(refused.filter_map(|(node, left)| Some((node, left.err()?))));
     assert!(matches!(refused.len(), 2 | 3), "{} stay", refused.len());
@@ -211,7 +211,7 @@ async fn replicas_grow_with_the_copies_and_a_leave_strands_none() {
         assert!(matches!(**refusal, Error::CannotLeave { .. }), "{refusal}");
         assert!(is_filled(node, "exact").await);
         assert_eq!(replicas(node), 3);
-        node.wait_until_next_may_go(PATIENCE).await.unwrap();
+        node.wait_until_next_may_go(TIMEOUT).await.unwrap();
     }
 }
 
@@ -237,7 +237,7 @@ async fn a_joiner_in_memory_ends_if_all_members_are_lost() {
     }
     join_all(members.into_iter().map(|node| platform.kill(node))).await;
 
-    let reason = joiner.wait_until_next_may_go(PATIENCE).await.unwrap_err();
+    let reason = joiner.wait_until_next_may_go(TIMEOUT).await.unwrap_err();
     assert!(matches!(*reason, Error::ClusterLost), "{reason}");
 }
 
@@ -265,7 +265,7 @@ async fn a_keyspace_of_the_builder_that_cannot_be_created_is_an_error() {
     let twice = |builder: NodeBuilder| builder.keyspace("exact", KeyspaceSettings::last_writer());
     let platform = Platform::new(twice);
     let nodes = join_all((0..3).map(|_| platform.start())).await;
-    let error = nodes[0].wait_until_next_may_go(PATIENCE).await.unwrap_err();
+    let error = nodes[0].wait_until_next_may_go(TIMEOUT).await.unwrap_err();
     assert!(error.to_string().contains("last-writer"), "{error}");
 }
 
@@ -283,7 +283,7 @@ async fn a_node_joins_by_a_name_that_lists_itself_first() {
     let builder = Node::embedded("pair").discover(name).listen(address);
     let second = start(builder.resolver(Arc::new(resolve))).await.unwrap();
 
-    second.wait_until_next_may_go(PATIENCE).await.unwrap();
+    second.wait_until_next_may_go(TIMEOUT).await.unwrap();
     assert!(!second.client().get("key").await.unwrap().is_empty());
     assert_eq!(second.parts().view().current.replication_factor(), 2);
 }

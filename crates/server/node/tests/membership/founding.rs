@@ -8,7 +8,7 @@ use dynamokv::{Error, NodeConfig};
 
 use super::changes::joiner;
 use dynamokv_testkit::{
-    PATIENCE, TestNode, cluster, cluster_with, config, eventually, grow, holds_within, memory,
+    TIMEOUT, TestNode, cluster, cluster_with, config, eventually, grow, holds_within, memory,
     reserved_address, settle,
 };
 
@@ -257,7 +257,7 @@ async fn too_few_members_are_ready_only_while_the_cluster_is_new() {
     for members in [2, 1] {
         // Only removals take a cluster below its quorums.
         let mut last = nodes.pop().unwrap();
-        let refusal = last.running().leave(PATIENCE).await.unwrap_err();
+        let refusal = last.running().leave(TIMEOUT).await.unwrap_err();
         assert!(refusal.to_string().contains("need 3 members"), "{refusal}");
 
         let id = last.running().id();

@@ -10,7 +10,7 @@ use dynamokv::rpc::{PeerRequest, PeerResponse, PeerService};
 use dynamokv::storage::{Batch, Engine, Family, FaultEngine, ObjectStore};
 use dynamokv::{DurabilityMode, Error, NodeConfig};
 use dynamokv_testkit::{
-    Client, PATIENCE, TestNode, bodies, cluster, cluster_with, config, eventually, grow,
+    Client, TIMEOUT, TestNode, bodies, cluster, cluster_with, config, eventually, grow,
     is_recovering, memory, network, on_all_replicas,
 };
 use tonic::{Code, Status};
@@ -404,7 +404,7 @@ async fn an_old_disk_that_ran_alone_first_is_refused_by_the_others() {
     for node in &mut nodes {
         node.restart().await.unwrap();
     }
-    let ended = tokio::time::timeout(PATIENCE, nodes[2].running().ended()).await;
+    let ended = tokio::time::timeout(TIMEOUT, nodes[2].running().ended()).await;
     let ended = ended.expect("it ends");
     assert!(matches!(*ended, Error::OlderDisk { .. }), "{ended}");
 }

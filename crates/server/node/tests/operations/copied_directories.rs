@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dynamokv::EngineKind;
 use dynamokv_client::Options;
-use dynamokv_testkit::{PATIENCE, TestNode, config, eventually, setting_changes, settle};
+use dynamokv_testkit::{TIMEOUT, TestNode, config, eventually, setting_changes, settle};
 use tempfile::TempDir;
 
 const LOSS: &str = "linearizable-loss";
@@ -25,7 +25,7 @@ async fn cluster_with_a_lock() -> (TempDir, Vec<TestNode>) {
     settle(&nodes, 3).await;
 
     let first = nodes[0].running();
-    let created = first.create_linearizable_keyspace("locks", PATIENCE);
+    let created = first.create_linearizable_keyspace("locks", TIMEOUT);
     created.await.unwrap();
     let locks = first.client().in_keyspace("locks");
     locks.put("lock", "ada").await.unwrap();

@@ -9,7 +9,7 @@ use dynamokv::storage::{Failing, Family, FaultEngine, FaultPoint, ObjectKey};
 use tokio::time::Instant;
 
 use dynamokv_testkit::{
-    PATIENCE, TestNode, by_tier, config, eventually, holds_within, http, setting_changes, settle,
+    TIMEOUT, TestNode, by_tier, config, eventually, holds_within, http, setting_changes, settle,
 };
 
 const WITHIN: Duration = Duration::from_secs(10);
@@ -266,7 +266,7 @@ async fn each_fault_is_reported_with_what_helps_until_it_is_over() {
         world.mend(*accident).await;
         for node in world.nodes.iter().chain(&world.guest) {
             let mut last = StatusResponse::default();
-            let is_over = holds_within(PATIENCE, async || {
+            let is_over = holds_within(TIMEOUT, async || {
                 last = node.client().status().await;
                 last.ready && last.problems.is_empty()
             });

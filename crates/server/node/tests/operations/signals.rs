@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 use dynamokv_testkit::process::{Process, command, program, spawn};
-use dynamokv_testkit::{PATIENCE, eventually};
+use dynamokv_testkit::{TIMEOUT, eventually};
 
 const NODE: [&str; 5] = ["--single", "--engine", "memory", "--listen", "127.0.0.1:0"];
 
@@ -51,6 +51,6 @@ async fn a_node_can_be_stopped_while_it_starts() {
     let pid = child.id().unwrap().to_string();
     let sent = Command::new("kill").args(["-s", "TERM", &pid]).status();
     assert!(sent.await.unwrap().success());
-    let ended = tokio::time::timeout(PATIENCE, child.wait()).await;
+    let ended = tokio::time::timeout(TIMEOUT, child.wait()).await;
     assert!(ended.expect("it ends").unwrap().success());
 }

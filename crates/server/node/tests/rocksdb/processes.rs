@@ -11,7 +11,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::support::process::{Process, refusal, three};
-use crate::support::{Client, PATIENCE, await_count, bodies, eventually, holds_within};
+use crate::support::{Client, TIMEOUT, await_count, bodies, eventually, holds_within};
 
 /// Clients that write new keys until they are stopped.
 struct Writers {
@@ -91,7 +91,7 @@ async fn a_node_killed_under_load_gets_every_acknowledged_write_without_reads() 
     // The killed node's own copies: no client has read the keys.
     let own = nodes[1].client();
     let mut lacking = acknowledged.clone();
-    let arrived = holds_within(PATIENCE, async || {
+    let arrived = holds_within(TIMEOUT, async || {
         while let Some(key) = lacking.last() {
             if bodies(&own.own(key).await.values) != [key.as_str()] {
                 return false;

@@ -81,7 +81,7 @@ async fn new_certificates_are_used_without_a_restart_and_no_request_fails() {
         for name in ["n1", "n2", "n3"] {
             certificates.issue_for(&format!("{name} node"), valid_for);
         }
-        let in_use = holds_within(PATIENCE, async || {
+        let in_use = holds_within(TIMEOUT, async || {
             let mut admin = raw(&operator, nodes[0].address()).admin();
             let status = admin.status(StatusRequest {}).await.unwrap().into_inner();
             let left = status.certificate.unwrap().expires_in_s;

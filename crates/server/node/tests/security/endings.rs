@@ -20,7 +20,7 @@ async fn stream(security: &ClientSecurity, address: &str) -> Fallible<Streaming<
 }
 
 async fn ends(mut stream: Streaming<PipelineResponse>) {
-    let next = tokio::time::timeout(PATIENCE, stream.message()).await;
+    let next = tokio::time::timeout(TIMEOUT, stream.message()).await;
     assert!(!matches!(next.unwrap(), Ok(Some(_))));
 }
 

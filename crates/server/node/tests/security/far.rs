@@ -31,7 +31,7 @@ async fn far_nodes_join_and_serve_clients_and_gateways() {
     let (second, _) = far_node(&certificates, "n2", Some(&seed), round_trip).await;
     for node in [&first, &second] {
         eventually("both are members", async || members(node) == 2).await;
-        assert!(node.running().wait_until_stable(PATIENCE).await);
+        assert!(node.running().wait_until_stable(TIMEOUT).await);
     }
 
     let writer = certificates.client("writer write");
@@ -84,7 +84,7 @@ async fn a_node_and_a_client_say_which_step_was_late() {
 
     let hasty = ClientConfig {
         timeout: Duration::from_millis(1),
-        attempt_timeout: PATIENCE,
+        attempt_timeout: TIMEOUT,
         connect_timeout: Duration::from_millis(100),
         ..ClientConfig::default()
     };

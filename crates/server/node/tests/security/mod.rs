@@ -23,7 +23,7 @@ use dynamokv::rpc::endpoint;
 use dynamokv_client::{ClientConfig, ClientSecurity, Credentials, Files, TlsMode};
 use dynamokv_security::{Authority, Lifetime};
 use dynamokv_testkit as support;
-use support::{Client, PATIENCE, TestNode, config, eventually};
+use support::{Client, TIMEOUT, TestNode, config, eventually};
 use tempfile::TempDir;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
@@ -66,7 +66,7 @@ impl Certificates {
             match prepare(&self.issue_for(identity, valid_for)).await {
                 Ok(prepared) => return prepared,
                 Err(error) => assert!(
-                    SystemTime::now() >= end && began.elapsed() < PATIENCE,
+                    SystemTime::now() >= end && began.elapsed() < TIMEOUT,
                     "{error}"
                 ),
             }
@@ -116,9 +116,9 @@ fn raw(security: &ClientSecurity, address: &str) -> Client {
 /// Returns the settings of a client that waits for a slow machine.
 fn patient_client() -> ClientConfig {
     ClientConfig {
-        timeout: PATIENCE,
-        attempt_timeout: PATIENCE / 2,
-        connect_timeout: PATIENCE / 4,
+        timeout: TIMEOUT,
+        attempt_timeout: TIMEOUT / 2,
+        connect_timeout: TIMEOUT / 4,
         ..ClientConfig::default()
     }
 }
@@ -160,7 +160,7 @@ async fn cluster_for(certificates: &Certificates, valid_for: Duration) -> Vec<Te
     }
     for node in &nodes {
         eventually("all are members", async || members(node) == 3).await;
-        assert!(node.running().wait_until_stable(PATIENCE).await);
+        assert!(node.running().wait_until_stable(TIMEOUT).await);
     }
     nodes
 }
@@ -174,7 +174,7 @@ async fn single(certificate: PathBuf, change: impl FnOnce(&mut NodeConfig)) -> T
     config.admin_listen = Some("127.0.0.1:0".to_owned());
     change(&mut config);
     let node = TestNode::start(config).await;
-    assert!(node.running().wait_until_stable(PATIENCE).await);
+    assert!(node.running().wait_until_stable(TIMEOUT).await);
     node
 }
 

@@ -103,7 +103,7 @@ async fn calls_that_follow_each_other_are_denied_once_their_token_is_revoked() {
         }
     };
     let revoked = admin.revoke_token(RevokeTokenRequest { id: created.id });
-    let (error, revoked) = tokio::join!(timeout(PATIENCE, refused), revoked);
+    let (error, revoked) = tokio::join!(timeout(TIMEOUT, refused), revoked);
     revoked.unwrap();
     let error = error.unwrap();
     assert!(matches!(error, Error::Denied(_)), "{error}");

@@ -19,7 +19,7 @@ use self::oracle::Cart;
 use super::call::{Call, Life, Object};
 use super::{Crdts, ENDING_MAX, list_all};
 use crate::admin::Admin;
-use crate::deadline::PATIENCE_MAX;
+use crate::deadline::TIMEOUT_MAX;
 use crate::dice::Dice;
 use crate::expiry::late_max;
 use crate::limits::Limit;
@@ -136,7 +136,7 @@ impl Carts {
         }
 
         // A proxy may still hold the last attempt of a client.
-        sleep(PATIENCE_MAX).await;
+        sleep(TIMEOUT_MAX).await;
 
         let crdts = &self.crdts;
         let places = &self.world.occupied();

@@ -11,7 +11,7 @@ use super::Operator;
 use crate::network::Place;
 
 /// After this time the operator removes a former self that its heir still waits for.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Operator {
     /// Returns whether all other nodes run, and know this member at its present address. A node that
@@ -33,7 +33,7 @@ impl Operator {
     pub(super) fn awaits_heir(&self, gone: NodeId, since: Duration, others: &[Arc<Parts>]) -> bool {
         let is_under_way =
             |parts: &Arc<Parts>| parts.gossip().with(|gossip| is_being_removed(gossip, gone));
-        let is_patient = self.world.now() < since + PATIENCE;
+        let is_patient = self.world.now() < since + TIMEOUT;
         if is_patient && others.iter().any(is_under_way) {
             self.world
                 .count("moments in which a former self was replaced", 1);

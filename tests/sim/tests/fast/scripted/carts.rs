@@ -122,20 +122,20 @@ fn a_plain_put_is_refused_after_its_deadline() {
 
 #[test]
 fn a_removal_that_reads_after_its_deadline_takes_nothing() {
-    const PATIENCE: Duration = Duration::from_millis(100);
+    const TIMEOUT: Duration = Duration::from_millis(100);
 
     async fn scenario() -> bool {
         let shop = Shop::open().await;
         let world = &shop.cluster.world;
         let clock_ms = shop.put(shop.owner, "eggs").await.clock_ms.unwrap();
         let mut removal = Crdt::new(Kind::Map, Action::Delete { from: Bytes::new() });
-        removal.attempt.deadline_ms = Some(clock_ms + PATIENCE.as_millis() as u64);
+        removal.attempt.deadline_ms = Some(clock_ms + TIMEOUT.as_millis() as u64);
 
         let slow = shop.fallbacks[0];
-        let until = world.now() + 2 * PATIENCE;
+        let until = world.now() + 2 * TIMEOUT;
         world.network(|network| network.hold(Place::Node(slow), Place::Everybody, until));
         let next_write = async {
-            sleep(PATIENCE).await;
+            sleep(TIMEOUT).await;
             shop.put(shop.owner, "milk").await
         };
         let _ = tokio::join!(biased; shop.send(slow, removal), next_write);

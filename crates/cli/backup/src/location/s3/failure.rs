@@ -5,7 +5,7 @@ use std::{io, iter};
 
 use object_store::client::{HttpError, HttpErrorKind};
 
-use super::patience::Cause;
+use super::timeout::Cause;
 
 /// `object_store` keeps the type with the status private. Its text begins with these words.
 const BEFORE_STATUS: &str = "Server returned non-2xx status code: ";

@@ -3,9 +3,9 @@
 
 mod credentials;
 mod failure;
-mod patience;
 mod retry;
 mod settings;
+mod timeout;
 
 use std::fmt;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use backon::{ExponentialBuilder, Retryable};
 use tokio::time::{Instant, timeout};
 
 use super::failure::Failure;
-use super::patience::{Cause, Contact};
+use super::timeout::{Cause, Contact};
 
 /// The pauses between attempts. [`Contact`] decides when they end.
 const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()

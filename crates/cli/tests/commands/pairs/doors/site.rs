@@ -9,7 +9,7 @@ use super::driver::Driver;
 use super::{Answer, Call, Door, Entrance, Place, Server, States, command_line, http, redis, rust};
 use crate::program::Dynamokv;
 use crate::support::{
-    PATIENCE, TestNode, cluster_with, eventually, gateway_config, memory, start_gateway,
+    TIMEOUT, TestNode, cluster_with, eventually, gateway_config, memory, start_gateway,
 };
 
 const ANY_PORT: &str = "127.0.0.1:0";
@@ -39,18 +39,18 @@ impl Ports {
     async fn new(grpc: &str, http: &str, redis: Option<&str>) -> Self {
         let connect = async |attempt_timeout| {
             let config = ClientConfig {
-                timeout: PATIENCE,
+                timeout: TIMEOUT,
                 attempt_timeout,
                 attempts_max: 20,
-                connect_timeout: PATIENCE,
+                connect_timeout: TIMEOUT,
                 ..ClientConfig::default()
             };
             Client::connect_with(config, [grpc]).await.unwrap()
         };
 
         Self {
-            client: connect(PATIENCE).await,
-            hasty: connect(PATIENCE / 20).await,
+            client: connect(TIMEOUT).await,
+            hasty: connect(TIMEOUT / 20).await,
             shell: Dynamokv::through([grpc]),
             http: http.to_owned(),
             redis: redis.unwrap().to_owned(),

@@ -22,7 +22,7 @@ use crate::local::problems::Kind;
 
 /// Least patience of a probe. An operator may set `slow-ms` below the time of a healthy sync, to
 /// hedge reads early.
-const PATIENCE_MIN: Duration = Duration::from_millis(100);
+const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 peer_request! {
     /// Probes the health of a peer.
@@ -37,8 +37,8 @@ pub(crate) struct Health {
 }
 
 /// Returns the time that a probe allows for the disk, and again for the network.
-fn patience(base: &Base) -> Duration {
-    Duration::from_millis(base.config.slow_ms).max(PATIENCE_MIN)
+fn probe_timeout(base: &Base) -> Duration {
+    Duration::from_millis(base.config.slow_ms).max(TIMEOUT_MIN)
 }
 
 /// Probes for as long as the node runs.
@@ -98,8 +98,8 @@ async fn await_live(base: &Base, peer: NodeId) -> bool {
 async fn ask(base: &Base, peer: NodeId) -> Result<Health, ReplicaError> {
     let limit = Duration::from_millis(base.config.timeout_ms);
     let late = match base.cluster.view().shares_zone(peer) {
-        true => patience(base) * 2,
-        false => patience(base) * Config::FAR_FACTOR,
+        true => probe_timeout(base) * 2,
+        false => probe_timeout(base) * Config::FAR_FACTOR,
     };
 
     let mut answer = pin!(ProbeHealth(()).ask(base, peer, limit.max(late)));

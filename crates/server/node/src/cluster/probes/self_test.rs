@@ -6,7 +6,7 @@ use dynamokv_storage::{Batch, Error, ObjectStore, WriteSeq};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::{patience, reach};
+use super::{probe_timeout, reach};
 use crate::base::Base;
 use crate::local::blocking::Duty;
 
@@ -39,7 +39,7 @@ impl SelfTest {
         reach::check_links(base)?;
 
         if self.is_disk_slow(base).await {
-            let limit_ms = patience(base).as_millis();
+            let limit_ms = probe_timeout(base).as_millis();
             return Err(format!("its disk takes over {limit_ms} ms for a write"));
         }
         Ok(())
@@ -75,7 +75,7 @@ async fn is_write_slow(base: &Base) -> bool {
     });
 
     // No timeout interrupts a write that blocks, so the clock decides.
-    let limit = patience(base);
+    let limit = probe_timeout(base);
     let began = Instant::now();
     let _ = timeout(limit, write).await;
     began.elapsed() >= limit

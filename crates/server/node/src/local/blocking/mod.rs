@@ -176,10 +176,10 @@ impl Blocking {
     }
 
     /// Waits while a write would only [stall](stalls) one more thread. Returns `false` if that lasts
-    /// for all of `patience`.
-    pub(crate) async fn admit_write(&self, patience: Duration) -> bool {
+    /// for all of `max_wait`.
+    pub(crate) async fn admit_write(&self, max_wait: Duration) -> bool {
         !self.holds_writes()
-            || Box::pin(timeout(patience, stalls::until_few()))
+            || Box::pin(timeout(max_wait, stalls::until_few()))
                 .await
                 .is_ok()
     }

@@ -20,7 +20,7 @@ use crate::cluster::settings::{COMMAND_WAIT, Metadata};
 use crate::local::ticks;
 
 /// Gossip intervals for which the other nodes leave a commit to the leader.
-const PATIENCE_INTERVALS: u32 = 3;
+const TIMEOUT_INTERVALS: u32 = 3;
 
 pub(crate) struct Judge {
     base: Arc<Base>,
@@ -109,8 +109,8 @@ impl Judge {
         }
 
         let leads = base.cluster.gossip().with(|gossip| gossip.leads());
-        let patience = base.config.gossip_interval() * PATIENCE_INTERVALS;
-        let is_due = streamed_since.is_some_and(|since| leads || since.elapsed() >= patience);
+        let timeout = base.config.gossip_interval() * TIMEOUT_INTERVALS;
+        let is_due = streamed_since.is_some_and(|since| leads || since.elapsed() >= timeout);
         if !leads && !is_due {
             return;
         }

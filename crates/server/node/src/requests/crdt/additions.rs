@@ -154,8 +154,8 @@ impl Batch {
             key, kind, name, ..
         } = &self.target;
         let claim = Claim::of_elements(*kind, slice::from_ref(name));
-        let patience = first.at(core).until_half();
-        let _lock = core.key_locks.lock(key.token(), claim, patience).await;
+        let timeout = first.at(core).until_half();
+        let _lock = core.key_locks.lock(key.token(), claim, timeout).await;
 
         let open = core.open_batches.0.lock().remove(&self.target);
         let mut waiting = open.map_or_else(Vec::new, |open| open.additions);

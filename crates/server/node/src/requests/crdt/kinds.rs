@@ -126,8 +126,8 @@ impl CrdtRequest<'_> {
         if !std::mem::replace(&mut self.evidence.has_searched_own_copy, true) {
             let core = self.core;
             let range = range_of(kind, b"");
-            let patience = core.timeout(&self.options);
-            let own = core.find_own_item(&self.key, &range, patience).await??;
+            let timeout = core.timeout(&self.options);
+            let own = core.find_own_item(&self.key, &range, timeout).await??;
 
             core.witnesses.remember(&own.key, &own.state);
             self.evidence.own_element = Some(own.key);

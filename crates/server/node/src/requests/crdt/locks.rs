@@ -133,8 +133,8 @@ struct Entry {
 pub(crate) struct KeyLocks([Mutex<BTreeMap<Token, Vec<Entry>>>; STRIPES]);
 
 impl KeyLocks {
-    /// Waits until the claim is granted, for at most `patience`.
-    pub(super) async fn lock(&self, token: Token, claim: Claim, patience: Duration) -> KeyLock<'_> {
+    /// Waits until the claim is granted, for at most `max_wait`.
+    pub(super) async fn lock(&self, token: Token, claim: Claim, max_wait: Duration) -> KeyLock<'_> {
         let (number, granted) = self.enqueue(token, claim);
         let mut lock = KeyLock {
             locks: self,
@@ -144,7 +144,7 @@ impl KeyLocks {
         };
 
         if let Some(granted) = granted {
-            lock.is_granted = timeout(patience, granted).await.is_ok();
+            lock.is_granted = timeout(max_wait, granted).await.is_ok();
         }
         lock
     }

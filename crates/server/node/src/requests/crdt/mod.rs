@@ -224,8 +224,8 @@ impl<'a> CrdtRequest<'a> {
     /// one, since a key must stay writable.
     async fn lock(&self, claim: Claim) -> KeyLock<'a> {
         let locks = &self.core.key_locks;
-        let patience = self.time.until_half();
-        locks.lock(self.key.token(), claim, patience).await
+        let timeout = self.time.until_half();
+        locks.lock(self.key.token(), claim, timeout).await
     }
 
     /// Runs any action but an addition, in its turn.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use dynamokv_coordinator::patience::call_patiently;
+use dynamokv_coordinator::idle_timeout::call_patiently;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, ReplicaError, View};
 use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId, Placement};

@@ -6,14 +6,14 @@ mod harness;
 
 use std::time::Duration;
 
-use dynamokv_testkit::PATIENCE;
+use dynamokv_testkit::TIMEOUT;
 use dynamokv_testkit::seeded_rng::SeededRng;
 use harness::accident::Accident;
 use harness::run::run;
 
 async fn survives(accident: Accident, lasts: Duration) {
     let rng = SeededRng::new("DYNAMOKV_CHAOS_SEED");
-    let report = run(accident, lasts, 2 * PATIENCE, rng).await;
+    let report = run(accident, lasts, 2 * TIMEOUT, rng).await;
     println!("{report}");
 }
 

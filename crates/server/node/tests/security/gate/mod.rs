@@ -270,7 +270,7 @@ async fn only_an_ordinary_keyspace_needs_the_context_of_a_delete() {
             ("registers", Ok(())),
         ] {
             let mut request = Request::new(keyspace, "key", Write::default());
-            request.timeout = Some(PATIENCE);
+            request.timeout = Some(TIMEOUT);
             let verdict = front_end.send(request, None).await;
             assert_eq!(verdict, expected, "{keyspace} by {}", front_end.name());
         }
@@ -352,7 +352,7 @@ async fn the_reason_of_a_forwarded_write_reaches_its_client() {
     let put = async |node: &TestNode, value: String| {
         let mut request = Request::new("", "key", Write::put(value));
         request.quorum = Some(3);
-        request.timeout = Some(PATIENCE);
+        request.timeout = Some(TIMEOUT);
         request.mode = dynamokv::api::QuorumMode::Strict;
         node.running()
             .parts()

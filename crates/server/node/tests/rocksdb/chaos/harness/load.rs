@@ -28,7 +28,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Time for which a client avoids a node that has failed.
 const AVOIDED: Duration = Duration::from_millis(500);
 const REQUEST_MS: u32 = 1_500;
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Outcomes of the requests.
 #[derive(Debug, Clone, Copy, Default)]
@@ -172,7 +172,7 @@ impl User {
             ..PutRequest::default()
         };
         let (node, client) = self.choose();
-        let answer = within_patience(client.put_request(request)).await;
+        let answer = within_timeout(client.put_request(request)).await;
         let answer = self.note(node, key, id, answer).await?;
         Some(Known {
             context: answer.context.to_vec(),
@@ -183,7 +183,7 @@ impl User {
     async fn delete(&mut self, key: &str, known: Known) {
         let id = self.history.lock().await.begin(key, known.values, true);
         let (node, client) = self.choose();
-        let answer = within_patience(client.delete(key, &known.context)).await;
+        let answer = within_timeout(client.delete(key, &known.context)).await;
         self.note(node, key, id, answer).await;
     }
 
@@ -194,7 +194,7 @@ impl User {
             ..GetRequest::default()
         };
         let (node, client) = self.choose();
-        let Ok(answer) = within_patience(client.get_request(request)).await else {
+        let Ok(answer) = within_timeout(client.get_request(request)).await else {
             self.avoid(node);
             self.counts.failed_reads += 1;
             return None;
@@ -273,8 +273,8 @@ fn is_refusal(status: &Status) -> bool {
     }
 }
 
-async fn within_patience<R>(answer: impl Future<Output = Result<R, Status>>) -> Result<R, Status> {
-    match tokio::time::timeout(PATIENCE, answer).await {
+async fn within_timeout<R>(answer: impl Future<Output = Result<R, Status>>) -> Result<R, Status> {
+    match tokio::time::timeout(TIMEOUT, answer).await {
         Ok(answer) => answer,
         Err(_) => Err(Status::deadline_exceeded(
             "the client has lost its patience",

@@ -13,21 +13,21 @@ use crate::{Coordinator, HintSink, Membership, ReplicaError, ReplicaTransport};
 /// The timeout to send with a call that only a stall should end.
 pub const UNLIMITED: Duration = Duration::from_secs(86_400);
 
-/// Awaits `work`. Returns `None` once `patience` has passed since its beginning, and since the
+/// Awaits `work`. Returns `None` once `idle_timeout` has passed since its beginning, and since the
 /// [last progress](crate::ReplicaTransport::last_progress).
 pub async fn unless_stalled<R>(
-    patience: Duration,
+    idle_timeout: Duration,
     last_progress: impl Fn() -> Option<Instant>,
     work: impl Future<Output = R>,
 ) -> Option<R> {
     let mut work = pin!(work);
-    let mut deadline = Instant::now() + patience;
+    let mut deadline = Instant::now() + idle_timeout;
     loop {
         if let Ok(done) = timeout_at(deadline, &mut work).await {
             return Some(done);
         }
 
-        deadline = last_progress()? + patience;
+        deadline = last_progress()? + idle_timeout;
         if deadline <= Instant::now() || planted::is("progress-ignored") {
             return None;
         }
@@ -39,12 +39,12 @@ pub async fn unless_stalled<R>(
 /// # Errors
 /// That of the call, or [`ReplicaError::Lost`] if it has stalled.
 pub async fn call_patiently<R, F: Future<Output = Result<R, ReplicaError>>>(
-    patience: Duration,
+    idle_timeout: Duration,
     last_progress: impl Fn() -> Option<Instant>,
     call: impl FnOnce(Duration) -> F,
 ) -> Result<R, ReplicaError> {
-    let answer = unless_stalled(patience, last_progress, call(UNLIMITED)).await;
-    let stalled = || ReplicaError::Lost(format!("no bytes have moved for {patience:?}"));
+    let answer = unless_stalled(idle_timeout, last_progress, call(UNLIMITED)).await;
+    let stalled = || ReplicaError::Lost(format!("no bytes have moved for {idle_timeout:?}"));
     answer.unwrap_or_else(|| Err(stalled()))
 }
 
