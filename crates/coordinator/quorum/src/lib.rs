@@ -34,10 +34,10 @@ pub use key::Key;
 pub use merge::Merge;
 pub use node_error::Error;
 #[cfg(feature = "storage")]
-pub use objects::{GetAction, GetOp, GetVerdict, ReplicaAnswer, ReplicaState};
+pub use objects::{GetAction, GetOp, GetOutcome, ReplicaAnswer, ReplicaState};
 pub use plan::{Fallbacks, LocalRole, ReadPlan, WritePlan};
-pub use put::{PutAction, PutOp, PutVerdict};
-pub use read::{Found, ReadAction, ReadOp, ReadVerdict};
+pub use put::{PutAction, PutOp, PutOutcome};
+pub use read::{Found, ReadAction, ReadOp, ReadOutcome};
 pub use request_id::RequestId;
 pub use retry::Retry;
 pub use scan::{ScanAsk, ScanOp, Scanned};

@@ -65,7 +65,7 @@ pub enum GetAction {
         as_fallback: bool,
     },
     /// Answer the client.
-    Respond(GetVerdict),
+    Respond(GetOutcome),
     /// Repair a replica whose answer lacked a part of the join.
     Repair {
         /// The replica.
@@ -77,7 +77,7 @@ pub enum GetAction {
 
 /// Outcome at the time of the answer to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GetVerdict {
+pub struct GetOutcome {
     /// The join of the answers; `None` if fewer than R counted.
     pub state: Option<State>,
     /// The answers of the nodes so far.
@@ -131,9 +131,9 @@ impl GetOp {
     pub fn poll_action(&mut self) -> Option<GetAction> {
         Some(match self.0.poll_action()? {
             ReadAction::Ask { node, as_fallback } => GetAction::Ask { node, as_fallback },
-            ReadAction::Respond(verdict) => GetAction::Respond(GetVerdict {
-                state: verdict.reached.then(|| verdict.value.unwrap_or_default()),
-                answers: verdict.answers,
+            ReadAction::Respond(outcome) => GetAction::Respond(GetOutcome {
+                state: outcome.reached.then(|| outcome.value.unwrap_or_default()),
+                answers: outcome.answers,
             }),
             ReadAction::Repair { to, delta } => GetAction::Repair { to, delta },
         })

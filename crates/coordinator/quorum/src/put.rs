@@ -51,12 +51,12 @@ pub enum PutAction {
         target: NodeId,
     },
     /// Answer the client.
-    Respond(PutVerdict),
+    Respond(PutOutcome),
 }
 
 /// Outcome at the time of the answer to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PutVerdict {
+pub struct PutOutcome {
     /// Whether W durable copies exist in every set.
     pub applied: bool,
     /// The answers of the nodes so far.
@@ -357,7 +357,7 @@ impl PutOp {
             answers.extend(self.missed_zone());
         }
         self.actions
-            .push_back(PutAction::Respond(PutVerdict { applied, answers }));
+            .push_back(PutAction::Respond(PutOutcome { applied, answers }));
     }
 
     fn reached(&self) -> bool {

@@ -72,7 +72,7 @@ pub enum ReadAction<V> {
         as_fallback: bool,
     },
     /// Answer the client.
-    Respond(ReadVerdict<V>),
+    Respond(ReadOutcome<V>),
     /// Repair a replica whose answer lacked a part of the merged value.
     Repair {
         /// The replica.
@@ -85,7 +85,7 @@ pub enum ReadAction<V> {
 /// Outcome at the time of the answer to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct ReadVerdict<V> {
+pub struct ReadOutcome<V> {
     /// Whether R answers counted. One of them may [degrade](Answer::degrades) the read.
     pub reached: bool,
     /// The merge of the answers; `None` if no node knows the key, or too few answered.
@@ -500,12 +500,12 @@ impl<V: Merge> ReadOp<V> {
         let reached = is_full || is_degraded;
 
         let answers = self.answers(reached, is_degraded);
-        let verdict = ReadVerdict {
+        let outcome = ReadOutcome {
             reached,
             value: reached.then(|| self.value_for_client()).flatten(),
             answers,
         };
-        self.actions.push_back(ReadAction::Respond(verdict));
+        self.actions.push_back(ReadAction::Respond(outcome));
     }
 
     /// Returns the merge. It is cloned only if a repair may still need it.

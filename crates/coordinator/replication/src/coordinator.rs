@@ -3,7 +3,7 @@
 //!
 //! - [`mod@read`] and [`mod@write`] admit requests, and repeat the [`attempts`] that find no
 //!   quorum. [`timed_read`] and [`write_attempt`] time one attempt; [`quorums`] finds its R or W.
-//! - [`driver`] runs a batch of attempts, and [`verdicts`] brings their results to the caller.
+//! - [`driver`] runs a batch of attempts, and [`outcomes`] brings their results to the caller.
 //! - [`scan`] and [`range`] read many keys, each with a loop of its own over [`calls`].
 //! - [`repairs`], [`delivery`] and [`rebalance`] bring replicas what they have missed.
 //!
@@ -14,6 +14,7 @@ mod calls;
 mod delivery;
 mod driver;
 mod latencies;
+mod outcomes;
 mod quiet;
 mod quorums;
 mod range;
@@ -23,7 +24,6 @@ mod repairs;
 mod scan;
 mod standing_timer;
 mod timed_read;
-mod verdicts;
 mod write;
 mod write_attempt;
 

@@ -49,7 +49,7 @@ const BYTES_PER_MS: usize = 8 << 10;
 /// Pause before a write tries again to get a permit for a hedge.
 const HEDGE_PAUSE: Duration = Duration::from_millis(50);
 
-type Verdict = Result<PutReply, Error>;
+type Outcome = Result<PutReply, Error>;
 
 impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     pub(super) async fn forward(
@@ -57,7 +57,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         view: Arc<View>,
         mut request: PutRequest,
         mut admitted: AdmittedWrite,
-    ) -> Verdict {
+    ) -> Outcome {
         let has_marks = self.shared.replica.store().has_marks();
         let is_addition = crdt::is_addition(&request.key, request.content_type.as_deref());
         let is_retryable = has_marks && !is_addition && !planted::is("forwarded-once");
@@ -92,14 +92,14 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             next_at: None,
             hedging: None,
         };
-        let verdict = forwarding.run().await;
+        let outcome = forwarding.run().await;
 
         // Wait until no open attempt can begin any more.
         let last_deadline = forwarding.open.iter().map(|open| open.give_up_at).max();
         if let Some(deadline) = last_deadline.filter(|_| admitted.write_options.last_writer) {
             sleep_until(deadline).await;
         }
-        verdict
+        outcome
     }
 
     /// The nodes that this one may forward a write to: those of its zone first, quiet and avoided
@@ -148,7 +148,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         request: &PutRequest,
         write_options: WriteOptions,
         deadline: Instant,
-    ) -> Verdict {
+    ) -> Outcome {
         let asked = Instant::now();
         let timeout = deadline.saturating_duration_since(asked);
         let forwarded = Forwarded {
@@ -221,14 +221,14 @@ struct OwnerAttempt {
 struct Finished {
     /// `None` for the attempt on this node, or one that was too late to be sent.
     attempt: Option<OwnerAttempt>,
-    verdict: Verdict,
+    outcome: Outcome,
 }
 
 impl Finished {
-    fn here(verdict: Verdict) -> Self {
+    fn here(outcome: Outcome) -> Self {
         Self {
             attempt: None,
-            verdict,
+            outcome,
         }
     }
 }
@@ -260,19 +260,19 @@ struct Forwarding<'a, M, T, H> {
 }
 
 impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
-    async fn run(&mut self) -> Verdict {
+    async fn run(&mut self) -> Outcome {
         let mut uncertain = None;
         let mut refusal = Error::TooLate;
 
         self.ask_next();
-        while let Some(Finished { attempt, verdict }) = self.next_answer().await {
+        while let Some(Finished { attempt, outcome }) = self.next_answer().await {
             // An attempt with an unknown outcome stays open: it may yet be applied.
-            let retry = verdict.as_ref().err().map(|error| error.kind().retry());
+            let retry = outcome.as_ref().err().map(|error| error.kind().retry());
             if retry != Some(Retry::IfIdempotent) {
                 self.open.retain(|open| Some(*open) != attempt);
             }
-            let Err(error) = verdict else {
-                return verdict;
+            let Err(error) = outcome else {
+                return outcome;
             };
 
             match (error, attempt) {
@@ -401,10 +401,10 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         self.open.push(attempt);
         self.next_at = Some(attempt.give_up_at);
 
-        let verdict = coordinator.ask_owner(owner, fence, request, write_options, time.deadline);
-        let finished = verdict.map(move |verdict| Finished {
+        let outcome = coordinator.ask_owner(owner, fence, request, write_options, time.deadline);
+        let finished = outcome.map(move |outcome| Finished {
             attempt: Some(attempt),
-            verdict,
+            outcome,
         });
         self.answers.push(finished.boxed());
     }
@@ -420,8 +420,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
             write_options: self.next_write_options(),
         };
 
-        let verdict = OwnWrites::begin(self.coordinator, 1).run_one(self.request, admitted);
-        self.answers.push(verdict.map(Finished::here).boxed());
+        let outcome = OwnWrites::begin(self.coordinator, 1).run_one(self.request, admitted);
+        self.answers.push(outcome.map(Finished::here).boxed());
     }
 
     fn next_write_options(&self) -> WriteOptions {

@@ -123,8 +123,8 @@ impl TryFrom<pb::ForwardedReply> for PutReply {
 }
 
 /// Encodes the result of a forwarded write.
-pub(crate) fn forwarded_outcome(verdict: Result<PutReply, PutError>) -> Outcome {
-    let error = match verdict {
+pub(crate) fn forwarded_outcome(result: Result<PutReply, PutError>) -> Outcome {
+    let error = match result {
         Ok(reply) => return Outcome::Reply((&reply).into()),
         Err(error) => error,
     };
@@ -157,7 +157,7 @@ pub(crate) fn forwarded_outcome(verdict: Result<PutReply, PutError>) -> Outcome 
 
 /// Decodes the result that `node` returned. A refusal stays [`PutError::Refused`]; any other error
 /// becomes [`PutError::Reported`].
-pub(crate) fn forwarded_verdict(
+pub(crate) fn forwarded_result(
     node: NodeId,
     outcome: Option<Outcome>,
 ) -> Result<Result<PutReply, PutError>> {
@@ -175,11 +175,11 @@ pub(crate) fn forwarded_verdict(
 }
 
 /// As [`forwarded_outcome`], for a write that may have had a deadline.
-pub(crate) fn forwarded_reply(verdict: Result<PutReply, PutError>) -> pb::PeerReply {
-    let outcome = match verdict {
+pub(crate) fn forwarded_reply(result: Result<PutReply, PutError>) -> pb::PeerReply {
+    let outcome = match result {
         Err(PutError::DeadlinePassed { clock_ms }) => Replied::TooLateClockMs(clock_ms),
-        verdict => Replied::Forwarded(pb::ForwardPutResponse {
-            outcome: Some(forwarded_outcome(verdict)),
+        result => Replied::Forwarded(pb::ForwardPutResponse {
+            outcome: Some(forwarded_outcome(result)),
         }),
     };
     pb::PeerReply {
@@ -188,12 +188,12 @@ pub(crate) fn forwarded_reply(verdict: Result<PutReply, PutError>) -> pb::PeerRe
 }
 
 /// Decodes a [`forwarded_reply`].
-pub(crate) fn replied_verdict(
+pub(crate) fn replied_result(
     node: NodeId,
     reply: pb::PeerReply,
 ) -> Result<Result<PutReply, PutError>> {
     match required("outcome", reply.outcome)? {
-        Replied::Forwarded(response) => forwarded_verdict(node, response.outcome),
+        Replied::Forwarded(response) => forwarded_result(node, response.outcome),
         Replied::TooLateClockMs(clock_ms) => Ok(Err(PutError::DeadlinePassed { clock_ms })),
     }
 }

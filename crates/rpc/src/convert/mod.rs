@@ -17,7 +17,7 @@ mod tests;
 
 pub(crate) use encoded::Encoded;
 pub(crate) use fence::fence_from;
-pub(crate) use forward::{forwarded_outcome, forwarded_reply, forwarded_verdict, replied_verdict};
+pub(crate) use forward::{forwarded_outcome, forwarded_reply, forwarded_result, replied_result};
 pub(crate) use options::{mode_from, mode_into};
 pub(crate) use replica::{Replicated, WantedPart, copy_of, part_wanted, replicated_from};
 

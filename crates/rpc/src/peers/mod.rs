@@ -38,7 +38,7 @@ use self::parts::is_large;
 use self::pool::{ConnectionPool, Traffic};
 use self::stream::{Outcome, PendingList};
 use crate::connection::{Connector, ConnectorService};
-use crate::convert::{Encoded, forwarded_verdict, replied_verdict, unreadable};
+use crate::convert::{Encoded, forwarded_result, replied_result, unreadable};
 use crate::pb::{self, push_gossip_response, replica_result};
 use crate::{Envelope, Error, attach_request_id, deadline};
 
@@ -421,16 +421,16 @@ impl ReplicaTransport for Peers {
             deadline_ms: write_options.deadline_ms,
             each_zone: write_options.each_zone,
         });
-        let verdict = if let Some(call) = call
+        let result = if let Some(call) = call
             && let Some(reply) = Box::pin(self.run(to, call, timeout)).await?
         {
-            replied_verdict(to, reply)
+            replied_result(to, reply)
         } else {
             let response = call!(self.forward_put(to, Requests, request, timeout));
-            forwarded_verdict(to, response.outcome)
+            forwarded_result(to, response.outcome)
         };
         // The peer has decided on the write, so an unreadable response leaves the outcome unknown.
-        verdict.map_err(|error| lost(error.to_string()))
+        result.map_err(|error| lost(error.to_string()))
     }
 }
 

@@ -119,8 +119,8 @@ impl<S: PeerService> pb::peer_server::Peer for Handler<S> {
         write_options.deadline_ms = call.deadline_ms;
         write_options.each_zone = call.each_zone;
 
-        let verdict = self.service.forward_write(forwarded, write_options).await;
-        Ok(Response::new(forwarded_reply(verdict)))
+        let result = self.service.forward_write(forwarded, write_options).await;
+        Ok(Response::new(forwarded_reply(result)))
     }
 }
 

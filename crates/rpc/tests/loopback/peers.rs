@@ -299,10 +299,10 @@ async fn refusals_and_failures_keep_their_types() {
         peers.read(NODE, read("k"), TIMEOUT).await,
         Err(failed.clone())
     );
-    let verdict = peers.forward(NODE, forwarded("k"), TIMEOUT).await.unwrap();
+    let result = peers.forward(NODE, forwarded("k"), TIMEOUT).await.unwrap();
     assert!(
-        matches!(verdict, Err(Error::Refused(Refusal::NotOwner))),
-        "{verdict:?}"
+        matches!(result, Err(Error::Refused(Refusal::NotOwner))),
+        "{result:?}"
     );
     assert_eq!(
         peers.call(NODE, fence(), SendHints(vec![]), TIMEOUT).await,
@@ -363,12 +363,12 @@ async fn a_forwarded_write_has_its_deadline_and_the_refusal_the_clock() {
         let mut write_options = WriteOptions::default();
         write_options.deadline_ms = Some(deadline_ms);
 
-        let verdict = peers
+        let result = peers
             .forward_with(NODE, forwarded("k"), write_options, TIMEOUT)
             .await
             .unwrap();
-        let is_refused = matches!(verdict, Err(Error::DeadlinePassed { clock_ms: 1_000 }));
-        assert_eq!(is_refused, is_late, "{verdict:?}");
+        let is_refused = matches!(result, Err(Error::DeadlinePassed { clock_ms: 1_000 }));
+        assert_eq!(is_refused, is_late, "{result:?}");
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv_quorum::{
-    Answer, Degrade, Found, NodeId, QuorumMode, ReadAction, ReadOp, ReadPlan, ReadVerdict,
+    Answer, Degrade, Found, NodeId, QuorumMode, ReadAction, ReadOp, ReadOutcome, ReadPlan,
 };
 
 use crate::tier::by_tier;
@@ -92,18 +92,18 @@ impl World {
         self.has_full_quorum() || is_informed && answers >= self.quorum
     }
 
-    fn check(&self, verdict: ReadVerdict<Value>) {
-        assert_eq!(verdict.reached, self.has_quorum(), "{self:?}");
+    fn check(&self, outcome: ReadOutcome<Value>) {
+        assert_eq!(outcome.reached, self.has_quorum(), "{self:?}");
 
-        let is_degraded = verdict.answers.iter().any(Answer::degrades);
-        assert_eq!(is_degraded, verdict.reached && !self.has_full_quorum());
+        let is_degraded = outcome.answers.iter().any(Answer::degrades);
+        assert_eq!(is_degraded, outcome.reached && !self.has_full_quorum());
 
         if !self.has_stopped_waiting && self.answers(&OWNERS) < self.quorum {
             assert!(self.has_heard(self.live_owners), "too early: {self:?}");
-            assert!(verdict.reached || self.has_heard(&FALLBACKS), "{self:?}");
+            assert!(outcome.reached || self.has_heard(&FALLBACKS), "{self:?}");
         }
-        if verdict.reached {
-            assert_eq!(verdict.value.unwrap_or_default(), self.all(Node::HasCopy));
+        if outcome.reached {
+            assert_eq!(outcome.value.unwrap_or_default(), self.all(Node::HasCopy));
         }
     }
 
@@ -130,7 +130,7 @@ impl World {
                 ReadAction::Ask { node, .. } => {
                     assert_eq!(self.asked.insert(node.0, Node::Silent), None);
                 }
-                ReadAction::Respond(verdict) => return self.check(verdict),
+                ReadAction::Respond(outcome) => return self.check(outcome),
                 ReadAction::Repair { .. } => panic!("a repair before the answer"),
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dynamokv_quorum::{
-    GetAction, GetOp, GetVerdict, QuorumMode, ReadPlan, ReplicaAnswer, ReplicaState,
+    GetAction, GetOp, GetOutcome, QuorumMode, ReadPlan, ReplicaAnswer, ReplicaState,
 };
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{State, Value};
@@ -44,7 +44,7 @@ struct World {
     outstanding: BTreeSet<NodeId>,
     asked: BTreeSet<NodeId>,
     answered: BTreeSet<NodeId>,
-    verdict: Option<GetVerdict>,
+    outcome: Option<GetOutcome>,
     repaired: BTreeMap<NodeId, State>,
     slow_left: usize,
 }
@@ -94,17 +94,17 @@ impl World {
                     assert_eq!(as_fallback, !self.owners.contains(&node));
                     self.outstanding.insert(node);
                 }
-                GetAction::Respond(verdict) => {
-                    assert!(self.verdict.is_none(), "answered twice");
-                    assert_eq!(verdict.state.is_some(), self.counted() >= self.quorum);
-                    if let Some(state) = &verdict.state {
+                GetAction::Respond(outcome) => {
+                    assert!(self.outcome.is_none(), "answered twice");
+                    assert_eq!(outcome.state.is_some(), self.counted() >= self.quorum);
+                    if let Some(state) = &outcome.state {
                         assert_eq!(
                             *state,
                             self.joined(),
                             "the answer is the join of all that came"
                         );
                     }
-                    self.verdict = Some(verdict);
+                    self.outcome = Some(outcome);
                 }
                 GetAction::Repair { to, delta } => {
                     assert!(self.answered.contains(&to) && self.owners.contains(&to));
@@ -116,7 +116,7 @@ impl World {
         }
         if self.counted() >= self.quorum {
             assert!(
-                self.verdict.is_some(),
+                self.outcome.is_some(),
                 "R answers are there and the client still waits"
             );
         }
@@ -125,7 +125,7 @@ impl World {
     fn explore(&self, seen: &mut u64) {
         *seen += 1;
         if self.op.is_finished() {
-            assert!(self.verdict.is_some());
+            assert!(self.outcome.is_some());
             let joined = self.joined();
             for node in self
                 .answered
@@ -211,7 +211,7 @@ fn every_interleaving_returns_the_join_and_repairs_stale_replicas() {
                     outstanding: BTreeSet::new(),
                     asked: BTreeSet::new(),
                     answered: BTreeSet::new(),
-                    verdict: None,
+                    outcome: None,
                     repaired: BTreeMap::new(),
                     slow_left: 2,
                 };

@@ -44,7 +44,7 @@ fn write(
                     assert!(!open.contains(&to), "{to} has two open requests");
                     open.push_back(to);
                 }
-                PutAction::Respond(verdict) => return verdict.applied.then_some(copies),
+                PutAction::Respond(outcome) => return outcome.applied.then_some(copies),
                 PutAction::KeepHint { .. } => {}
             }
         }

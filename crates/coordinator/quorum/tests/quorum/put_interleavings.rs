@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dynamokv_quorum::{AnswerKind, LocalRole, PutAction, PutOp, PutVerdict, QuorumMode, WritePlan};
+use dynamokv_quorum::{AnswerKind, LocalRole, PutAction, PutOp, PutOutcome, QuorumMode, WritePlan};
 use dynamokv_ring::NodeId;
 
 use crate::tier::by_tier;
@@ -27,7 +27,7 @@ struct World {
     /// Durable copies: node -> the owner that it stands for.
     copies: BTreeMap<NodeId, NodeId>,
     hints: BTreeSet<NodeId>,
-    verdict: Option<PutVerdict>,
+    outcome: Option<PutOutcome>,
     slow_left: bool,
     deadline_left: bool,
 }
@@ -43,7 +43,7 @@ impl World {
             asked: BTreeSet::from([plan.me]),
             copies: BTreeMap::new(),
             hints: BTreeSet::new(),
-            verdict: None,
+            outcome: None,
             slow_left: true,
             deadline_left: true,
             op: PutOp::new(plan.clone()),
@@ -89,15 +89,15 @@ impl World {
                         "the hint for {target} is kept twice"
                     );
                 }
-                PutAction::Respond(verdict) => {
-                    assert!(self.verdict.is_none(), "answered twice");
+                PutAction::Respond(outcome) => {
+                    assert!(self.outcome.is_none(), "answered twice");
                     assert_eq!(
-                        verdict.applied,
+                        outcome.applied,
                         self.reached(),
-                        "{verdict:?}\n{:?}",
+                        "{outcome:?}\n{:?}",
                         self.copies
                     );
-                    let said: BTreeMap<NodeId, NodeId> = verdict
+                    let said: BTreeMap<NodeId, NodeId> = outcome
                         .answers
                         .iter()
                         .filter_map(|answer| match answer.kind {
@@ -107,20 +107,20 @@ impl World {
                         })
                         .collect();
                     assert_eq!(said, self.copies, "the answer names who has a copy");
-                    self.verdict = Some(verdict);
+                    self.outcome = Some(outcome);
                 }
             }
         }
         if self.reached() {
             assert!(
-                self.verdict.is_some(),
+                self.outcome.is_some(),
                 "W copies exist and the client still waits"
             );
         }
     }
 
     fn check_end(&self) {
-        assert!(self.verdict.is_some());
+        assert!(self.outcome.is_some());
         for owner in self
             .sets
             .iter()
@@ -261,16 +261,16 @@ fn with_two_of_three_nodes_down_w2_is_not_reached_on_one_machine() {
     let mut op = PutOp::new(plan(&[&[1, 2, 3]], &[], &[2, 3], 1, 2, QuorumMode::Sloppy));
     op.start();
     op.on_local(Ok(()));
-    let mut verdicts = Vec::new();
+    let mut outcomes = Vec::new();
     let mut hints = Vec::new();
     while let Some(action) = op.poll_action() {
         match action {
-            PutAction::Respond(verdict) => verdicts.push(verdict.applied),
+            PutAction::Respond(outcome) => outcomes.push(outcome.applied),
             PutAction::KeepHint { target } => hints.push(target),
             PutAction::Send { to, .. } => panic!("{to} is down"),
         }
     }
-    assert_eq!(verdicts, [false]);
+    assert_eq!(outcomes, [false]);
     assert_eq!(
         hints,
         [node(2), node(3)],

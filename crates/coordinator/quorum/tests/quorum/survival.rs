@@ -77,7 +77,7 @@ fn writes(
         match put.poll_action().unwrap() {
             PutAction::Send { to, .. } => put.on_reply(to, stored(to)),
             PutAction::KeepHint { .. } => {}
-            PutAction::Respond(verdict) => return verdict.applied,
+            PutAction::Respond(outcome) => return outcome.applied,
         }
     }
 }
@@ -107,7 +107,7 @@ fn reads(
                 read.on_reply(node, found.ok_or_else(String::new));
             }
             ReadAction::Repair { .. } => {}
-            ReadAction::Respond(verdict) => return verdict.reached,
+            ReadAction::Respond(outcome) => return outcome.reached,
         }
     }
 }

@@ -193,7 +193,7 @@ fn drain(op: &mut PutOp, seen: &mut Observed) -> Option<bool> {
             PutAction::Send { to, hint_for } => {
                 assert_eq!(seen.open.insert(to, hint_for.unwrap_or(to)), None);
             }
-            PutAction::Respond(verdict) => applied = Some(verdict.applied),
+            PutAction::Respond(outcome) => applied = Some(outcome.applied),
             PutAction::KeepHint { .. } => {}
         }
     }
@@ -293,10 +293,10 @@ impl LocalRead {
                     assert!(!stays_local || self.near.contains(&node), "{:?}", self.op);
                     self.open.insert(node);
                 }
-                ReadAction::Respond(verdict) => {
-                    let merged = verdict.value.unwrap_or_default();
-                    assert_eq!(verdict.reached, self.suffice(&self.owners, &merged));
-                    assert!(verdict.reached || !self.suffice(&self.owners, &self.healthy));
+                ReadAction::Respond(outcome) => {
+                    let merged = outcome.value.unwrap_or_default();
+                    assert_eq!(outcome.reached, self.suffice(&self.owners, &merged));
+                    assert!(outcome.reached || !self.suffice(&self.owners, &self.healthy));
                     return;
                 }
                 ReadAction::Repair { .. } => {}

@@ -29,7 +29,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Shared;
-use super::verdicts::{VerdictSender, Verdicts};
+use super::outcomes::{OutcomeSender, Outcomes};
 use crate::{DrainGuard, Hints, Membership, NodeId, ReplicaError, Transport, View};
 
 /// Greatest initial capacity of a list of requests. In a large cluster a batch has many short
@@ -46,7 +46,7 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
     type Request: Send;
     type Answer;
     /// What its caller gets.
-    type Verdict: Send;
+    type Outcome: Send;
     /// The kind of its requests. Later reads choose their nodes by the latencies of reads.
     const WAIT: Wait;
 
@@ -63,7 +63,7 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
         &mut self,
         slot: usize,
         effects: &mut Effects<'_, S, M, T, Self>,
-    ) -> Option<Self::Verdict>;
+    ) -> Option<Self::Outcome>;
 
     fn on_answer(
         &mut self,
@@ -151,11 +151,11 @@ where
     }
 
     /// Returns the verdicts of the operations, which run while that stream is polled.
-    pub(super) fn run(self, own: Option<OwnSync<O::Answer>>) -> Verdicts<O::Verdict> {
-        Verdicts::of(self.len(), |verdicts| self.drive(own, verdicts).boxed())
+    pub(super) fn run(self, own: Option<OwnSync<O::Answer>>) -> Outcomes<O::Outcome> {
+        Outcomes::of(self.len(), |outcomes| self.drive(own, outcomes).boxed())
     }
 
-    async fn drive(mut self, own: Option<OwnSync<O::Answer>>, verdicts: VerdictSender<O::Verdict>) {
+    async fn drive(mut self, own: Option<OwnSync<O::Answer>>, outcomes: OutcomeSender<O::Outcome>) {
         // Set the first alarms. They count from now: the time that this node's store has taken
         // since the batch began must not make other nodes seem slow.
         let now = Instant::now();
@@ -182,7 +182,7 @@ where
                 follow_ups: None,
             },
             slots: &mut self.slots,
-            verdicts,
+            outcomes,
             foreground: Permits::of(self.permits.take()),
             background: Permits::of(None),
         };
@@ -311,7 +311,7 @@ struct Driver<'a, S, M, T, O: Operation<S, M, T>> {
     /// When the nodes that were asked first count as slow.
     slow_at: Instant,
     effects: Effects<'a, S, M, T, O>,
-    verdicts: VerdictSender<O::Verdict>,
+    outcomes: OutcomeSender<O::Outcome>,
     foreground: Permits,
     background: Permits,
 }
@@ -328,8 +328,8 @@ where
         let Some(slot) = &mut self.slots[at] else {
             return;
         };
-        while let Some(verdict) = slot.operation.act(at, &mut self.effects) {
-            self.verdicts.push(verdict);
+        while let Some(outcome) = slot.operation.act(at, &mut self.effects) {
+            self.outcomes.push(outcome);
             self.foreground.ended += 1;
             if at == 0 {
                 // One sample stands for the batch.

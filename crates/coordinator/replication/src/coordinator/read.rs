@@ -78,7 +78,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             }
         }
 
-        let progress = batch.run(None).map(|verdict| match verdict {
+        let progress = batch.run(None).map(|result| match result {
             Ok((index, reply)) => Progress::Done((index, Ok(reply))),
             Err(missed) => Progress::alone(missed.get.index, self.retry_read(missed)),
         });
@@ -200,7 +200,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
 {
     type Request = Read<S::Key>;
     type Answer = Found<S::Value>;
-    type Verdict = Result<(usize, Reply<Option<S::Value>>), Box<MissedGet<S::Key>>>;
+    type Outcome = Result<(usize, Reply<Option<S::Value>>), Box<MissedGet<S::Key>>>;
     const WAIT: Wait = Wait::Read;
 
     fn send<'a>(
@@ -216,12 +216,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         &mut self,
         slot: usize,
         effects: &mut Effects<'_, S, M, T, Self>,
-    ) -> Option<Self::Verdict> {
+    ) -> Option<Self::Outcome> {
         let shared = effects.shared;
         let me = effects.view.me;
         let fence = effects.view.fence;
         let mut repairs = Vec::new();
-        let mut verdict = None;
+        let mut result = None;
 
         while let Some(action) = self.read.op.poll_action() {
             match action {
@@ -244,12 +244,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                         answers: outcome.answers,
                         coordinator: me,
                     };
-                    verdict = Some(Ok((self.get.index, reply)));
+                    result = Some(Ok((self.get.index, reply)));
                 }
                 ReadAction::Respond(outcome) => {
                     let miss = self.read.miss(outcome.answers, fence);
                     let get = self.get.clone();
-                    verdict = Some(Err(Box::new(MissedGet { get, miss })));
+                    result = Some(Err(Box::new(MissedGet { get, miss })));
                 }
                 ReadAction::Repair { to, delta } => repairs.push((to, delta)),
             }
@@ -258,7 +258,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         if !repairs.is_empty() {
             effects.add_follow_up(shared.repair(fence, self.get.key.clone(), repairs));
         }
-        verdict
+        result
     }
 
     fn on_answer(

@@ -204,7 +204,7 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
             answers: answers.flatten_stream().boxed(),
         });
 
-        let progress = self.batch.run(own).map(|verdict| match verdict {
+        let progress = self.batch.run(own).map(|outcome| match outcome {
             Ok((index, reply)) => Progress::Done((index, Ok(reply))),
             Err(missed) => Progress::alone(missed.put.index, coordinator.retry_write(missed)),
         });

@@ -95,7 +95,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
 {
     type Request = Write<S::Key, S::Value>;
     type Answer = ();
-    type Verdict = Result<(usize, Reply<()>), Box<MissedPut<S::Key, S::Value>>>;
+    type Outcome = Result<(usize, Reply<()>), Box<MissedPut<S::Key, S::Value>>>;
     const WAIT: Wait = Wait::Write;
 
     fn send<'a>(
@@ -117,7 +117,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         &mut self,
         slot: usize,
         effects: &mut Effects<'_, S, M, T, Self>,
-    ) -> Option<Self::Verdict> {
+    ) -> Option<Self::Outcome> {
         let put = &self.put;
         let me = effects.view.me;
         let fence = effects.view.fence;
@@ -131,7 +131,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
             },
         });
 
-        let mut verdict = None;
+        let mut outcome = None;
         while let Some(action) = own.take().or_else(|| self.op.poll_action()) {
             match action {
                 PutAction::Send { to, hint_for } => {
@@ -162,7 +162,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                         answers: written.answers,
                         coordinator: me,
                     };
-                    verdict = Some(Ok((put.index, reply)));
+                    outcome = Some(Ok((put.index, reply)));
                 }
                 PutAction::Respond(written) => {
                     let miss = Miss {
@@ -172,12 +172,12 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
                         fence,
                     };
                     let put = put.clone();
-                    verdict = Some(Err(Box::new(MissedPut { put, miss })));
+                    outcome = Some(Err(Box::new(MissedPut { put, miss })));
                 }
             }
         }
 
-        verdict
+        outcome
     }
 
     fn on_answer(

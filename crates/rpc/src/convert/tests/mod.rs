@@ -98,7 +98,7 @@ proptest! {
         let carried = |error| {
             let outcome = Some(forwarded_outcome(Err(error)));
             let sent = travel(&pb::ForwardPutResponse { outcome });
-            forwarded_verdict(to, sent.outcome).unwrap().unwrap_err()
+            forwarded_result(to, sent.outcome).unwrap().unwrap_err()
         };
         let refused = matches!(carried(refusal.into()), PutError::Refused(same) if same == refusal);
         prop_assert!(refused);
@@ -146,7 +146,7 @@ proptest! {
         stable::<pb::TreeDifference, Difference<Entry>>(&bytes, |taken| taken.into())?;
         stable::<pb::ObjectPage, Page>(&bytes, |taken| taken.into())?;
         if let Ok(response) = pb::ForwardPutResponse::decode(bytes.as_slice()) {
-            let _ = forwarded_verdict(NodeId(1), response.outcome);
+            let _ = forwarded_result(NodeId(1), response.outcome);
         }
     }
 }
@@ -205,6 +205,6 @@ fn unknown_error_kinds_mean_an_unknown_outcome() {
         ..pb::ForwardedError::default()
     };
     let outcome = Some(pb::forward_put_response::Outcome::Error(error));
-    let verdict = forwarded_verdict(NodeId(1), outcome).unwrap();
-    assert_eq!(verdict.unwrap_err().kind(), ErrorKind::Unknown);
+    let result = forwarded_result(NodeId(1), outcome).unwrap();
+    assert_eq!(result.unwrap_err().kind(), ErrorKind::Unknown);
 }

@@ -1,6 +1,6 @@
 //! Withdraws membership requests for an operator, and aborts the open change if it has one of them.
 //!
-//! Both happen in one update of the [ledger](super::verdict::ledger). So a request is either
+//! Both happen in one update of the [ledger](super::decision::ledger). So a request is either
 //! withdrawn or committed, and a withdrawn one is not planned again.
 
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::cluster::catalog::{Entry, Next, Proposer};
 use crate::cluster::settings::names::REPLICAS;
 use crate::cluster::settings::{COMMAND_WAIT, Metadata};
 use crate::local::admin_error::AdminError;
-use crate::membership::verdict::ledger::{Ledger, WithdrawnReplicas};
-use crate::membership::verdict::{self, Forward, Open};
+use crate::membership::decision::ledger::{Ledger, WithdrawnReplicas};
+use crate::membership::decision::{self, Forward, Open};
 
 /// The requests to withdraw.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub(crate) async fn cancel(
 
     let mut outcome = Ok(preview(base, metadata, scope)?);
     let edit = |ledger: &mut Ledger| outcome = withdraw(base, metadata, scope, ledger);
-    verdict::update(base, &metadata.catalog, within, edit).await?;
+    decision::update(base, &metadata.catalog, within, edit).await?;
 
     let cancellation = outcome?;
     if cancellation
@@ -119,10 +119,10 @@ pub(crate) async fn before_removal(
         }
     };
 
-    if node == base.me || !verdict::would_change(catalog, &mut edit) {
+    if node == base.me || !decision::would_change(catalog, &mut edit) {
         return Ok(false);
     }
-    verdict::update(base, catalog, COMMAND_WAIT / 2, edit).await?;
+    decision::update(base, catalog, COMMAND_WAIT / 2, edit).await?;
     Ok(was_joining)
 }
 

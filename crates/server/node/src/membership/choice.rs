@@ -4,7 +4,7 @@
 //! change open. A proposer keeps a value that begins at its own ring, and replaces any other. That
 //! is an old one: a majority refuses a proposer whose ring is outdated.
 //!
-//! A change that needs a [verdict](super::verdict) also has its [`Terms`] there, after a space.
+//! A change that needs a [verdict](super::decision) also has its [`Terms`] there, after a space.
 //!
 //! Invariant: one change is chosen for each ring.
 

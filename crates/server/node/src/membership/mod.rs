@@ -5,7 +5,7 @@
 //!    *change* from the current ring to the next one, and the catalog makes the [`choice`].
 //! 3. On each node, the [`change_executor`] goes through the stages of that change, in step with
 //!    the nodes that are not [absent](absence). [`rebalance`] moves the data. Before reads move, a
-//!    [`verdict`] commits the change or aborts it, as an operator's [`cancel`] does.
+//!    [`decision`] commits the change or aborts it, as an operator's [`cancel`] does.
 //! 4. From gossip and this node's stage, [`view`](crate::base::view) makes the
 //!    [`View`](dynamokv_coordinator::View) that routes all requests. [`gossip_events`] keeps it up
 //!    to date, and stops a node that the cluster has removed or refuses.
@@ -22,6 +22,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod cancel;
 pub(crate) mod change_executor;
 mod choice;
+pub(crate) mod decision;
 mod founder;
 pub(crate) mod gains;
 pub(crate) mod gossip_events;
@@ -33,4 +34,3 @@ pub(crate) mod rebalance;
 pub(crate) mod removal;
 pub(crate) mod seeds;
 pub(crate) mod twins;
-pub(crate) mod verdict;

@@ -21,7 +21,7 @@ use crate::local::config::FORMER_SELF;
 use crate::local::engine;
 use crate::membership::advice;
 use crate::membership::cancel::{self, Scope};
-use crate::membership::verdict::withdrawal;
+use crate::membership::decision::withdrawal;
 use crate::recovery::engine_restart;
 use crate::requests::data_path::DataPath;
 use crate::services::health::rollout;

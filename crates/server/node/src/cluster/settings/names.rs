@@ -27,7 +27,7 @@ pub(super) const REVOKED: &str = "revoked";
 /// The setting for the number of copies.
 pub(crate) const REPLICAS: &str = ClusterSettings::REPLICAS;
 /// Lies below [`CHANGE`], since it is no setting.
-const VERDICTS: &str = "change/verdicts";
+const DECISIONS: &str = "change/verdicts";
 const LOSS: &str = "linearizable-loss";
 /// The value that accepts a loss.
 pub(crate) const ACCEPTED: &str = "accepted";
@@ -49,7 +49,7 @@ pub(crate) enum Name<'a> {
     /// One of the last membership changes, by its slot.
     Change(u64),
     /// The verdicts on the last membership changes, and the withdrawn requests.
-    Verdicts,
+    Decisions,
     /// A fact about [backups](super::backups).
     Backup(&'a str),
     /// The mark of a keyspace that was created as a database of Redis.
@@ -70,7 +70,7 @@ impl<'a> Name<'a> {
             .then_some(Self::Origin)
             .or_else(|| (name == LOSS).then_some(Self::Loss))
             .or_else(|| (name == LOSS_REPORT).then_some(Self::LossReport))
-            .or_else(|| (name == VERDICTS).then_some(Self::Verdicts))
+            .or_else(|| (name == DECISIONS).then_some(Self::Decisions))
             .or_else(|| KeyspaceSettings::keyspace_of(name).map(Self::Keyspace))
             .or_else(|| name.strip_prefix(CERTIFICATE).map(Self::Certificate))
             .or_else(|| name.strip_prefix(DATABASE).map(Self::Database))
@@ -86,7 +86,7 @@ impl std::fmt::Display for Name<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Origin => f.write_str(ORIGIN),
-            Self::Verdicts => f.write_str(VERDICTS),
+            Self::Decisions => f.write_str(DECISIONS),
             Self::Loss => f.write_str(LOSS),
             Self::LossReport => f.write_str(LOSS_REPORT),
             Self::Setting(name) => f.write_str(name),

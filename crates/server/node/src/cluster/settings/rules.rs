@@ -83,7 +83,7 @@ pub(super) fn next(
             Name::Origin
             | Name::Backup(_)
             | Name::Change(_)
-            | Name::Verdicts
+            | Name::Decisions
             | Name::LossReport
             | Name::Database(_)
             | Name::Restore(_)

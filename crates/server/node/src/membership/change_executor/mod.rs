@@ -6,7 +6,7 @@
 //! 1. `Announced`: it has saved the change.
 //! 2. `Double`: it writes to both rings.
 //! 3. `Streamed`: it has copied the partitions that it gains, the catalog and the registers.
-//! 4. `ReadNew`: it reads from the next ring, once the [`verdict`] is a commit.
+//! 4. `ReadNew`: it reads from the next ring, once the [`decision`] is a commit.
 //! 5. `SingleNew`: it writes to the next ring only.
 //! 6. `Finished`: the next ring is its current one.
 //!
@@ -42,10 +42,10 @@ use crate::cluster::probes::reach;
 use crate::cluster::settings::{self, Metadata};
 use crate::membership::absence::Absences;
 use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
+use crate::membership::decision::judge::Judge;
+use crate::membership::decision::ledger::Ledger;
 use crate::membership::rebalance::Streaming;
-use crate::membership::verdict::judge::Judge;
-use crate::membership::verdict::ledger::Ledger;
-use crate::membership::{choice, gains, inheritance, twins, verdict};
+use crate::membership::{choice, decision, gains, inheritance, twins};
 use crate::recovery::rejoin;
 use crate::registers::{self, Registers};
 
@@ -215,7 +215,7 @@ impl ChangeExecutor {
     fn review(&self) {
         let catalog = &self.metadata.catalog;
         choice::follow(&self.base, catalog);
-        verdict::follow(&self.base, catalog);
+        decision::follow(&self.base, catalog);
         self.judge.hold_requests(&Ledger::of(catalog));
         self.absences.review(&self.base);
     }
@@ -390,7 +390,7 @@ impl ChangeExecutor {
             return Ok(false);
         };
         if step.stage == Stage::ReadNew
-            && !verdict::allows_reads(&self.base, &self.metadata.catalog, step.change)
+            && !decision::allows_reads(&self.base, &self.metadata.catalog, step.change)
         {
             return Ok(false);
         }
@@ -398,7 +398,7 @@ impl ChangeExecutor {
         // Do the work of the stage. An abort interrupts it, since the others then refuse this
         // node's requests until it has their ring.
         let has_ended = || {
-            verdict::follow(&self.base, &self.metadata.catalog);
+            decision::follow(&self.base, &self.metadata.catalog);
             self.with_gossip(|gossip| {
                 gossip.ring_state().and_then(RingState::open_id) != Some(step.change)
             })

@@ -11,7 +11,7 @@ use crate::cluster::settings::COMMAND_WAIT;
 use crate::cluster::settings::names::REPLICAS;
 use crate::membership::audit;
 use crate::membership::choice::{self, Terms};
-use crate::membership::verdict::ledger::Ledger;
+use crate::membership::decision::ledger::Ledger;
 
 impl ChangeExecutor {
     /// Proposes the change that is due. Returns whether it tried to.

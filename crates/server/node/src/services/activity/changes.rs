@@ -6,7 +6,7 @@ use dynamokv_ring::NodeId;
 use dynamokv_rpc::pb::ClusterEvent;
 
 use crate::local::problems::{Kind, Problem};
-use crate::membership::verdict::ledger::Verdict;
+use crate::membership::decision::ledger::Decision;
 
 /// The state of a node at one time. The texts of its events have ids, not names.
 #[derive(Debug, Clone)]
@@ -18,7 +18,7 @@ pub(super) struct Look {
     pub(super) problems: Vec<Problem>,
     /// The number of the current ring.
     pub(super) ring: u64,
-    pub(super) verdicts: Vec<Verdict>,
+    pub(super) decisions: Vec<Decision>,
 }
 
 impl Look {
@@ -46,15 +46,15 @@ impl Look {
             events.push(self.event("leave", *id, format!("{id} left the ring")));
         }
         // A node that has just met the cluster also learns of verdicts from long ago.
-        let is_new_abort = |verdict: &&Verdict| {
-            let is_recent = last.members.contains(&self.me) && verdict.number >= last.ring;
-            is_recent && !verdict.is_commit && !last.verdicts.contains(verdict)
+        let is_new_abort = |decision: &&Decision| {
+            let is_recent = last.members.contains(&self.me) && decision.number >= last.ring;
+            is_recent && !decision.is_commit && !last.decisions.contains(decision)
         };
         events.extend(
-            self.verdicts
+            self.decisions
                 .iter()
                 .filter(is_new_abort)
-                .map(|verdict| self.aborted(verdict)),
+                .map(|decision| self.aborted(decision)),
         );
 
         events.extend(last.beyond(self).filter_map(|problem| self.ended(problem)));
@@ -70,7 +70,7 @@ impl Look {
         })
     }
 
-    fn aborted(&self, Verdict { number, lost, .. }: &Verdict) -> ClusterEvent {
+    fn aborted(&self, Decision { number, lost, .. }: &Decision) -> ClusterEvent {
         let Some(first) = lost.first() else {
             let text = format!("membership change {number} was cancelled");
             let node = String::new();
@@ -141,7 +141,7 @@ mod tests {
         }
         Look {
             ring: 0,
-            verdicts: Vec::new(),
+            decisions: Vec::new(),
             me: NodeId(1),
             now_ms: 9_000,
             members: members.iter().copied().map(NodeId).collect(),

@@ -29,7 +29,7 @@ use crate::base::Base;
 use crate::base::workers::{Ended, Worker};
 use crate::cluster::catalog::Catalog;
 use crate::local::metrics::Requests;
-use crate::membership::verdict::ledger::Ledger;
+use crate::membership::decision::ledger::Ledger;
 
 const EVERY: Duration = Duration::from_secs(1);
 /// Work that grows with the data is followed by a pause of this many times its duration.
@@ -108,7 +108,7 @@ fn events(
         live: view.live.iter().copied().collect(),
         problems: base.problems.all(),
         ring: view.fence.number,
-        verdicts: Ledger::of(catalog).verdicts,
+        decisions: Ledger::of(catalog).decisions,
     };
     let mut last = activity.look.lock();
     let mut events = match &*last {

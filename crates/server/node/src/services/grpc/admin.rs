@@ -25,7 +25,7 @@ use crate::local::admin_error::AdminError;
 use crate::local::config::DurabilityMode;
 use crate::local::problems::{Kind, Problem};
 use crate::membership::advice;
-use crate::membership::verdict::withdrawal;
+use crate::membership::decision::withdrawal;
 use crate::registers;
 use crate::services::health::{self, certificate, losses};
 

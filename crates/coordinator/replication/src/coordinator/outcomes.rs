@@ -16,7 +16,7 @@ use crate::RequestId;
 /// Runs a batch within the caller's task until each operation has its verdict. If it is not
 /// finished then, or if the caller goes away, the rest runs in a task of its own. A batch that ends
 /// with its last verdict needs none.
-pub(super) struct Verdicts<V> {
+pub(super) struct Outcomes<V> {
     work: Option<BoxFuture<'static, ()>>,
     ready: Arc<Mutex<VecDeque<V>>>,
     /// Number of verdicts that the caller has not taken yet.
@@ -24,35 +24,35 @@ pub(super) struct Verdicts<V> {
 }
 
 /// Where a batch puts its verdicts. It wakes no task, since their reader is polling the batch.
-pub(super) struct VerdictSender<V>(Arc<Mutex<VecDeque<V>>>);
+pub(super) struct OutcomeSender<V>(Arc<Mutex<VecDeque<V>>>);
 
-impl<V> VerdictSender<V> {
-    pub(super) fn push(&self, verdict: V) {
-        self.0.lock().push_back(verdict);
+impl<V> OutcomeSender<V> {
+    pub(super) fn push(&self, outcome: V) {
+        self.0.lock().push_back(outcome);
     }
 }
 
-impl<V> Verdicts<V> {
+impl<V> Outcomes<V> {
     /// Returns the `count` verdicts of `work`.
     pub(super) fn of(
         count: usize,
-        work: impl FnOnce(VerdictSender<V>) -> BoxFuture<'static, ()>,
+        work: impl FnOnce(OutcomeSender<V>) -> BoxFuture<'static, ()>,
     ) -> Self {
         let ready = Arc::new(Mutex::new(VecDeque::with_capacity(count)));
         Self {
-            work: (count > 0).then(|| work(VerdictSender(Arc::clone(&ready)))),
+            work: (count > 0).then(|| work(OutcomeSender(Arc::clone(&ready)))),
             ready,
             missing: count,
         }
     }
 
     fn pop(&mut self) -> Option<V> {
-        let verdict = self.ready.lock().pop_front()?;
+        let outcome = self.ready.lock().pop_front()?;
         self.missing -= 1;
         if self.missing == 0 {
             self.detach();
         }
-        Some(verdict)
+        Some(outcome)
     }
 
     /// Moves the rest of the batch into a task of its own.
@@ -66,12 +66,12 @@ impl<V> Verdicts<V> {
     }
 }
 
-impl<V> Stream for Verdicts<V> {
+impl<V> Stream for Outcomes<V> {
     type Item = V;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<V>> {
-        if let Some(verdict) = self.pop() {
-            return Poll::Ready(Some(verdict));
+        if let Some(outcome) = self.pop() {
+            return Poll::Ready(Some(outcome));
         }
 
         if let Some(work) = &mut self.work
@@ -82,12 +82,12 @@ impl<V> Stream for Verdicts<V> {
 
         match self.pop() {
             None if self.work.is_some() => Poll::Pending,
-            verdict => Poll::Ready(verdict),
+            outcome => Poll::Ready(outcome),
         }
     }
 }
 
-impl<V> Drop for Verdicts<V> {
+impl<V> Drop for Outcomes<V> {
     fn drop(&mut self) {
         self.detach();
     }

@@ -43,7 +43,7 @@ impl Judge {
         tokio::select! {
             biased;
             never = self.joiners.watch(&self.base, review) => never,
-            never = self.propose_verdicts(worker) => never,
+            never = self.propose_decisions(worker) => never,
         }
     }
 
@@ -75,7 +75,7 @@ impl Judge {
         }
     }
 
-    async fn propose_verdicts(&self, worker: &Worker) -> ! {
+    async fn propose_decisions(&self, worker: &Worker) -> ! {
         let base = &self.base;
         let mut changes = base.cluster.changes();
         let mut streamed_since = None;
@@ -93,7 +93,7 @@ impl Judge {
             let is_streamed = base.cluster.gossip().with(|gossip| is_streamed(gossip));
             streamed_since = is_streamed.then(|| streamed_since.unwrap_or_else(Instant::now));
             if let Some(open) = Open::now(base, &self.metadata.catalog) {
-                self.propose_verdict(&open, streamed_since, worker).await;
+                self.propose_decision(&open, streamed_since, worker).await;
             }
 
             let due = ticks::due(base.config.gossip_interval());
@@ -101,7 +101,12 @@ impl Judge {
         }
     }
 
-    async fn propose_verdict(&self, open: &Open, streamed_since: Option<Instant>, worker: &Worker) {
+    async fn propose_decision(
+        &self,
+        open: &Open,
+        streamed_since: Option<Instant>,
+        worker: &Worker,
+    ) {
         let base = &self.base;
         let catalog = &self.metadata.catalog;
         if !is_undecided(open, &Ledger::of(catalog)) {
@@ -142,7 +147,7 @@ impl Judge {
 }
 
 fn is_undecided(open: &Open, ledger: &Ledger) -> bool {
-    open.terms.is_some() && open.verdict(ledger).is_none()
+    open.terms.is_some() && open.decision(ledger).is_none()
 }
 
 /// Returns whether only the commit keeps this node from reading from the next ring.

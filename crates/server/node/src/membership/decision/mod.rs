@@ -21,7 +21,7 @@ use dynamokv_gossip::{Change, ChangeId, RingMembers, Stage};
 use dynamokv_ring::{NodeId, ReadRing};
 use dynamokv_storage::planted;
 
-use self::ledger::{Ledger, Verdict};
+use self::ledger::{Decision, Ledger};
 use crate::base::Base;
 use crate::cluster::catalog::{Catalog, Entry, Proposer};
 use crate::cluster::settings::names::Name;
@@ -61,21 +61,21 @@ impl Open {
         })
     }
 
-    fn verdict<'a>(&self, ledger: &'a Ledger) -> Option<&'a Verdict> {
-        let mut verdicts = ledger.verdicts.iter();
-        verdicts.rfind(|verdict| verdict.fingerprint == self.fingerprint)
+    fn decision<'a>(&self, ledger: &'a Ledger) -> Option<&'a Decision> {
+        let mut decisions = ledger.decisions.iter();
+        decisions.rfind(|decision| decision.fingerprint == self.fingerprint)
     }
 
     fn awaits_commit(&self, ledger: &Ledger) -> bool {
         self.terms.is_some()
             && !self
-                .verdict(ledger)
-                .is_some_and(|verdict| verdict.is_commit)
+                .decision(ledger)
+                .is_some_and(|decision| decision.is_commit)
     }
 
     fn is_aborted(&self, ledger: &Ledger) -> bool {
-        self.verdict(ledger)
-            .is_some_and(|verdict| !verdict.is_commit)
+        self.decision(ledger)
+            .is_some_and(|decision| !decision.is_commit)
     }
 
     /// Returns why the change only goes forward, if it does.
@@ -138,7 +138,7 @@ impl Open {
         ledger
             .vacant
             .retain(|id| self.change.target.contains(NodeId(*id)));
-        ledger.add(self.verdict_of(true, &[]));
+        ledger.add(self.decision_of(true, &[]));
     }
 
     /// Enters the abort, unless it is there. The change must not [go forward](Self::forward).
@@ -150,7 +150,7 @@ impl Open {
         for replaced in self.terms.iter().flat_map(|terms| &terms.replaced) {
             ledger.vacate(NodeId(*replaced));
         }
-        ledger.add(self.verdict_of(false, lost));
+        ledger.add(self.decision_of(false, lost));
 
         for joiner in lost {
             if ledger.aborts_by(*joiner) >= joiners::ABORTS_MAX {
@@ -159,8 +159,8 @@ impl Open {
         }
     }
 
-    fn verdict_of(&self, is_commit: bool, lost: &[NodeId]) -> Verdict {
-        Verdict {
+    fn decision_of(&self, is_commit: bool, lost: &[NodeId]) -> Decision {
+        Decision {
             number: self.change.target.number,
             fingerprint: self.fingerprint,
             is_commit,
@@ -225,7 +225,7 @@ pub(super) async fn update(
         Ok((ledger != before).then(|| ledger.to_entry()))
     };
 
-    let name = Name::Verdicts.to_string();
+    let name = Name::Decisions.to_string();
     let mut proposer = Proposer::new(base, catalog, within).without_next_ring(&is_before_commit);
     proposer.decide(&name, edited).await?;
     follow(base, catalog);

@@ -12,7 +12,7 @@ use crate::cluster::catalog::{Catalog, Entry, Next};
 use crate::cluster::settings::names::Name;
 
 /// Number of verdicts that are kept. A majority refuses a proposer that is further behind.
-const VERDICTS_MAX: usize = 16;
+const DECISIONS_MAX: usize = 16;
 const WITHDRAWALS_MAX: usize = 1_024;
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -22,7 +22,7 @@ pub(crate) struct Ledger {
     pub(crate) serial: u64,
     /// The oldest first.
     #[prost(message, repeated, tag = "2")]
-    pub(crate) verdicts: Vec<Verdict>,
+    pub(crate) decisions: Vec<Decision>,
     /// The last withdrawal of each node, the oldest first.
     #[prost(message, repeated, tag = "3")]
     pub(crate) withdrawals: Vec<Withdrawal>,
@@ -34,7 +34,7 @@ pub(crate) struct Ledger {
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Verdict {
+pub(crate) struct Decision {
     /// The number of the change.
     #[prost(uint64, tag = "1")]
     pub(crate) number: u64,
@@ -75,7 +75,7 @@ pub(crate) struct WithdrawnReplicas {
 impl Ledger {
     /// Returns this node's copy.
     pub(crate) fn of(catalog: &Catalog) -> Self {
-        Self::in_entry(&catalog.entry(&Name::Verdicts.to_string()))
+        Self::in_entry(&catalog.entry(&Name::Decisions.to_string()))
     }
 
     pub(super) fn in_entry(entry: &Entry) -> Self {
@@ -94,8 +94,8 @@ impl Ledger {
         }
     }
 
-    pub(super) fn add(&mut self, verdict: Verdict) {
-        push_within(&mut self.verdicts, verdict, VERDICTS_MAX);
+    pub(super) fn add(&mut self, decision: Decision) {
+        push_within(&mut self.decisions, decision, DECISIONS_MAX);
     }
 
     pub(crate) fn withdraw(&mut self, node: NodeId, ring: u64) {
@@ -116,9 +116,9 @@ impl Ledger {
 
     /// Returns how many of the last changes were aborted because of a joiner.
     pub(crate) fn aborts_by(&self, joiner: NodeId) -> usize {
-        let verdicts = self.verdicts.iter();
-        verdicts
-            .filter(|verdict| verdict.lost.contains(&joiner.0))
+        let decisions = self.decisions.iter();
+        decisions
+            .filter(|decision| decision.lost.contains(&joiner.0))
             .count()
     }
 }
@@ -149,7 +149,7 @@ mod tests {
             }),
             ..Ledger::default()
         };
-        ledger.add(Verdict {
+        ledger.add(Decision {
             number: 2,
             fingerprint: 3,
             is_commit: true,
