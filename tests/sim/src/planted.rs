@@ -58,7 +58,7 @@ bugs! {
     /// Reads move to the next ring before the change is committed.
     CommitNotAwaited = "commit-not-awaited",
     /// A node that has lost its disk joins beside the member whose address it has.
-    TwinAdmitted = "twin-admitted",
+    FormerSelfAdmitted = "twin-admitted",
     /// A node serves the requests that name another cluster.
     ClusterIgnored = "cluster-ignored",
     /// A change is aborted although it was committed.

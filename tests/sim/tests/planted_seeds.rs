@@ -24,7 +24,7 @@ const CATCHING: &[(Bug, [u64; 3])] = &[
     (Bug::MoveSkipsKey, [90, 47, 81]),
     (Bug::TransferConfirmedEarly, [18, 39, 46]),
     (Bug::AddresseeIgnored, [1, 2, 4]),
-    (Bug::TwinAdmitted, [1, 2, 3]),
+    (Bug::FormerSelfAdmitted, [1, 2, 3]),
     (Bug::ClusterIgnored, [1, 2, 3]),
     (Bug::PageCoversUnread, [1, 2, 3]),
     (Bug::HintsStartAgain, [1, 7, 10]),
@@ -212,7 +212,7 @@ fn broken(plan: &Plan, bug: Option<Bug>) -> bool {
 fn faults_of(bug: Bug) -> &'static [Fault] {
     match bug {
         Bug::AddresseeIgnored => &[Fault::ReusedAddress, Fault::PermutedAddresses],
-        Bug::TwinAdmitted => &[Fault::LostVolume],
+        Bug::FormerSelfAdmitted => &[Fault::LostVolume],
         Bug::ClusterIgnored => &[Fault::Applications, Fault::ForeignNode],
         Bug::EpochReused => &[Fault::Crash, Fault::Restart, Fault::RolledBackDisk],
         Bug::PageCoversUnread | Bug::HintsStartAgain => {

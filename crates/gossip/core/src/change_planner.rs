@@ -411,8 +411,8 @@ pub enum WaitReason {
     Probation,
     /// The replacement of this member has failed or was cancelled.
     Replacement(NodeId),
-    /// The node has the address of this member, and would be its twin.
-    Twin(NodeId),
+    /// The node has the address of this member, and would be its former self.
+    FormerSelf(NodeId),
 }
 
 impl fmt::Display for WaitReason {
@@ -426,7 +426,9 @@ impl fmt::Display for WaitReason {
                 f.write_str("its last join has failed, so it must first stay up for a while")
             }
             WaitReason::Replacement(dead) => write!(f, "{dead} waits for another replacement"),
-            WaitReason::Twin(member) => write!(f, "it has the address of the member {member}"),
+            WaitReason::FormerSelf(member) => {
+                write!(f, "it has the address of the member {member}")
+            }
             WaitReason::StillLive(dead) => write!(f, "{dead} is live: stop it first"),
             WaitReason::Unknown(dead) => {
                 write!(

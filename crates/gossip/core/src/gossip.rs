@@ -10,6 +10,7 @@ mod contacts;
 mod exchange;
 mod features;
 mod forgetting;
+mod former_selves;
 mod heartbeats;
 mod joint_removal;
 mod liveness;
@@ -21,7 +22,6 @@ mod removal;
 mod rounds;
 mod size;
 mod stopping;
-mod twins;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
@@ -53,7 +53,7 @@ use probing::Probing;
 use stopping::SentState;
 
 pub use self::abort::HeldRequests;
-pub use self::twins::Twin;
+pub use self::former_selves::FormerSelf;
 pub use clock::ClockCheck;
 pub use cluster_time::ClusterTime;
 pub use contacts::Contact;

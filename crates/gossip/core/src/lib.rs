@@ -32,7 +32,7 @@ pub use error::{Error, Refusal};
 pub use event::Event;
 pub use gossip::{ClockCheck, ClusterTime, Contact, Gossip, KEY_FEATURES, KnownNode, Outgoing};
 #[doc(hidden)]
-pub use gossip::{HeldRequests, KEY_JOINT_REMOVAL, Twin};
+pub use gossip::{FormerSelf, HeldRequests, KEY_JOINT_REMOVAL};
 pub use ids::{format_ids, parse_ids};
 pub use message::{
     Ack, Delta, Digest, FORMAT_OLDEST, FORMAT_VERSION, Header, Heartbeat, HeartbeatBlock,

@@ -160,8 +160,8 @@ fn steps(calls: &[Call]) -> Result<Steps, String> {
         };
         let mut applied = |version, ended| {
             let step = step(ended, if_version, value.map_or(0, |_| version));
-            let twin = steps.writes.insert(version, step);
-            twin.map_or(Ok(()), |_| {
+            let former_self = steps.writes.insert(version, step);
+            former_self.map_or(Ok(()), |_| {
                 Err(format!("two writes have version {version}"))
             })
         };

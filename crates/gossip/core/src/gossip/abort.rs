@@ -25,8 +25,8 @@ pub struct HeldRequests {
     pub joiners: BTreeMap<NodeId, WaitReason>,
     /// The removed members that wait for another replacement. No change is planned only for them.
     pub vacant: BTreeSet<NodeId>,
-    /// Whether a node may not join while its [twin](Gossip::twin_of) is in a ring.
-    pub twins: bool,
+    /// Whether a node may not join while its [former self](Gossip::former_self_of) is in a ring.
+    pub former_selves: bool,
     /// Leaves wait if fewer members than this would stay.
     pub members_min: usize,
 }
@@ -107,8 +107,9 @@ impl Gossip {
             MembershipRequest::Remove => self.is_vacant(id).then_some(WaitReason::Replacement(id)),
             _ if request.waits_for == Some(WaitReason::Down) => {
                 let state = self.member(id).filter(|_| self.is_live(id));
-                let twin = state.and_then(|state| self.held_by_twin(state));
-                twin.map(WaitReason::Twin)
+                let former_self = state.and_then(|state| self.held_by_former_self(state));
+                former_self
+                    .map(WaitReason::FormerSelf)
                     .or(self.held.joiners.get(&id).copied())
             }
             _ => None,

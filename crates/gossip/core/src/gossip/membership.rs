@@ -6,7 +6,8 @@
 //! stage in the open change travels as one of its gossip keys.
 //!
 //! Invariant: a gossiped stage counts only for the exact change that its node has saved. It is
-//! withdrawn when that change loses, and ignored for a *twin*: another change with the same id.
+//! withdrawn when that change loses, and ignored for a *former self*: another change with the same
+//! id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -233,10 +234,11 @@ impl Gossip {
             },
             live: self.is_live(state.id)
                 && !self.held.joiners.contains_key(&state.id)
-                && self.held_by_twin(state).is_none(),
+                && self.held_by_former_self(state).is_none(),
             replaces: state.replaces(),
         };
-        let is_present = |state: &&NodeState| !(self.held.twins && self.is_superseded(state));
+        let is_present =
+            |state: &&NodeState| !(self.held.former_selves && self.is_superseded(state));
         let states = self.members().filter(is_present);
         let candidates = states.map(candidate);
         candidates
@@ -290,8 +292,8 @@ impl Gossip {
     pub fn change_view(&self) -> ChangeView {
         let open = self.open_change();
         let open = open.map(|open| (open.id(), open.fingerprint()));
-        let in_twin = |state: &NodeState| {
-            open.is_some_and(|(id, fingerprint)| state.is_in_twin_of(id, fingerprint))
+        let in_former_self = |state: &NodeState| {
+            open.is_some_and(|(id, fingerprint)| state.is_in_former_self_of(id, fingerprint))
         };
 
         // The mark of a later change does not tell whether the open one was finished or aborted.
@@ -299,7 +301,7 @@ impl Gossip {
             |mark: &StageMark| open.is_some_and(|(id, _)| mark.change.number > id.number);
         let marks = self
             .members()
-            .filter(|state| !in_twin(state))
+            .filter(|state| !in_former_self(state))
             .filter_map(|state| Some((state.id, state.stage_mark()?)))
             .filter(|(_, mark)| !is_later(mark));
         ChangeView {
@@ -317,9 +319,9 @@ impl Gossip {
         self.local.set_stage(mark, open)
     }
 
-    /// Returns the digest that tells peers which facts this node has. A digest does not tell twins
-    /// apart. So while a member is in a twin, the digest omits the open change, which makes peers
-    /// send theirs.
+    /// Returns the digest that tells peers which facts this node has. A digest does not tell former
+    /// selves apart. So while a member is in a former self, the digest omits the open change, which
+    /// makes peers send theirs.
     fn known_digest(&self) -> Option<RingStateDigest> {
         let ring_state = self.ring_state.as_ref()?;
         let digest = ring_state.digest();
@@ -329,13 +331,13 @@ impl Gossip {
 
         let id = open.id();
         let fingerprint = open.fingerprint();
-        let has_twin = self.members().any(|state| {
-            state.is_in_twin_of(id, fingerprint)
+        let has_former_self = self.members().any(|state| {
+            state.is_in_former_self_of(id, fingerprint)
                 && ring_state.current.contains(state.id)
                 && !open.removing.contains(&state.id)
         });
         Some(RingStateDigest {
-            open: digest.open.filter(|_| !has_twin),
+            open: digest.open.filter(|_| !has_former_self),
             ..digest
         })
     }
@@ -497,7 +499,7 @@ impl Gossip {
         };
         let id = open.id();
         let lost = mark.change.number == id.number && mark.change != id;
-        if lost || self.local.is_in_twin_of(id, open.fingerprint()) {
+        if lost || self.local.is_in_former_self_of(id, open.fingerprint()) {
             // An empty value is never too long.
             let _ = self.local.set(KEY_CHANGE.to_owned(), String::new());
         }

@@ -93,7 +93,7 @@ impl Node {
             return false;
         };
 
-        // As a real node does, name the exact change again after a restart or a twin.
+        // As a real node does, name the exact change again after a restart or a former self.
         if let Some(mark) = self.progress.mark()
             && Some(mark.change) == ring_state.open_id()
             && self

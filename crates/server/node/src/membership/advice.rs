@@ -56,7 +56,7 @@ pub(crate) fn on_wait(gossip: &Gossip, wait: WaitReason, audience: Audience) -> 
                 to_remove(dead, audience)
             );
         }
-        WaitReason::Twin(_) => return format!("{wait}, and an empty data directory"),
+        WaitReason::FormerSelf(_) => return format!("{wait}, and an empty data directory"),
         WaitReason::Silent => {
             return format!("{wait}: if that lasts, check its firewall and `advertise`");
         }

@@ -8,11 +8,11 @@ async fn a_second_node_with_the_same_id_is_refused() {
     founder.bootstrap = true;
     founder.id = Some("00000000000000a1".into());
     let first = TestNode::start(founder).await;
-    let mut twin = config("twin");
-    twin.id = Some("00000000000000a1".into());
-    twin.seeds = vec![first.address().to_owned()];
-    let twin = TestNode::start(twin).await;
-    let reason = twin.ended().await;
+    let mut former_self = config("twin");
+    former_self.id = Some("00000000000000a1".into());
+    former_self.seeds = vec![first.address().to_owned()];
+    let former_self = TestNode::start(former_self).await;
+    let reason = former_self.ended().await;
     assert!(reason.to_string().contains("id"), "{reason}");
     assert_eq!(first.client().ring(None).await.shares.len(), 1);
 }

@@ -2,8 +2,8 @@
 
 mod aborts;
 mod changes;
+mod former_selves;
 mod founding;
 mod places;
 mod removals;
 mod starts;
-mod twins;

@@ -297,7 +297,7 @@ impl Operator {
         // The recovery ends once no member knows the lost nodes, and the cluster is at rest.
         let others = self.others(place);
         if loss == Loss::Volume {
-            self.check_that_no_twin_joins(place, gone, &others);
+            self.check_that_no_former_self_joins(place, gone, &others);
         }
         let asked = dice.pick(&others).cloned();
         let is_left = |gone: &NodeId| others.iter().any(|parts| is_known(parts, *gone));

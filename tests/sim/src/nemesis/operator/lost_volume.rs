@@ -42,7 +42,7 @@ impl Operator {
     }
 
     /// The heir enters a ring only once the removal of its former self is requested.
-    pub(super) fn check_that_no_twin_joins(
+    pub(super) fn check_that_no_former_self_joins(
         &self,
         place: usize,
         gone: NodeId,
@@ -52,11 +52,13 @@ impl Operator {
             return;
         };
         let has_both = |gossip: &mut Gossip| {
-            let is_twin = gossip.twin_of(heir).is_some_and(|twin| twin.member == gone);
+            let is_former_self = gossip
+                .former_self_of(heir)
+                .is_some_and(|former_self| former_self.member == gone);
             let has_heir = gossip
                 .ring_state()
                 .is_some_and(|ring_state| ring_state.current.contains(heir));
-            is_twin && has_heir && !is_being_removed(gossip, gone)
+            is_former_self && has_heir && !is_being_removed(gossip, gone)
         };
 
         if let Some(witness) = others.iter().find(|parts| parts.gossip().with(has_both)) {

@@ -45,7 +45,7 @@ use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::decision::judge::Judge;
 use crate::membership::decision::ledger::Ledger;
 use crate::membership::rebalance::Streaming;
-use crate::membership::{choice, decision, gains, inheritance, twins};
+use crate::membership::{choice, decision, former_selves, gains, inheritance};
 use crate::recovery::rejoin;
 use crate::registers::{self, Registers};
 
@@ -162,7 +162,7 @@ impl ChangeExecutor {
     async fn advance(&mut self) -> Result<bool, Error> {
         self.bootstrap_cluster()?;
         inheritance::inherit(&self.base).await?;
-        twins::follow(&self.base).await?;
+        former_selves::follow(&self.base).await?;
         self.review();
 
         // Save what gossip has brought. That may end the change that removes this node, so the

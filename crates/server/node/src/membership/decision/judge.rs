@@ -52,7 +52,7 @@ impl Judge {
         let base = &self.base;
         let gossip = base.cluster.gossip();
         let mut held = HeldRequests::default();
-        held.twins = !planted::is("twin-admitted");
+        held.former_selves = !planted::is("twin-admitted");
         held.members_min = base.members_needed();
 
         if !planted::is("lost-joiner-admitted") {

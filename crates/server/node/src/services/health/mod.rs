@@ -52,8 +52,8 @@ use crate::local::ticks;
 use crate::local::words::counted;
 use crate::membership::auto_removal::AutoRemoval;
 use crate::membership::bootstrap::Bootstrap;
+use crate::membership::former_selves;
 use crate::membership::seeds::Seeds;
-use crate::membership::twins;
 use crate::recovery::quarantine::Quarantine;
 use crate::registers::{Registers, catch_up};
 use crate::repair::tombstone_gc::Delays;
@@ -108,7 +108,7 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
             let has_changed = gossip.kv(health.me, KEY_PROBLEMS).unwrap_or_default() != own;
             // The value is short, so this cannot fail.
             let _ = gossip.set_kv(KEY_PROBLEMS, own);
-            twins::give_opinions(gossip, is_refilled);
+            former_selves::give_opinions(gossip, is_refilled);
             has_changed
         });
 
@@ -279,8 +279,8 @@ fn outside_the_rings(health: &HealthChecks, view: &View, is_outside: bool) {
     let status = gossip.with(|gossip| gossip.local().profile.status);
     let is_leaving = matches!(status, Status::Leaving | Status::Left);
 
-    let waiting = gossip.with(|gossip| twins::waiting(gossip, view, &health.config));
-    let held = waiting.and_then(|waiting| Some((waiting.twin, waiting.obstacle?)));
+    let waiting = gossip.with(|gossip| former_selves::waiting(gossip, view, &health.config));
+    let held = waiting.and_then(|waiting| Some((waiting.former_self, waiting.obstacle?)));
     let joining = (is_outside && !is_leaving && held.is_none()).then_some("");
     health.problems.replace(Kind::AddressTaken, held);
     health.problems.replace(Kind::Joining, own(joining));

@@ -16,10 +16,12 @@ use crate::membership::advice;
 pub(crate) fn next_may_go(health: &HealthChecks, audience: Audience) -> Result<(), String> {
     let told = |problem: Problem| problem.addressed_to(audience).sentence();
     let view = health.cluster.view();
-    let (status, twin) = health
-        .cluster
-        .gossip()
-        .with(|gossip| (gossip.local().profile.status, gossip.twin_of(health.me)));
+    let (status, former_self) = health.cluster.gossip().with(|gossip| {
+        (
+            gossip.local().profile.status,
+            gossip.former_self_of(health.me),
+        )
+    });
 
     // What holds up a join is more telling than that it waits.
     let with_cause = |reason: String| {
@@ -44,12 +46,12 @@ pub(crate) fn next_may_go(health: &HealthChecks, audience: Audience) -> Result<(
     if let Some(refill) = health.problems.of_kind(Kind::Refill) {
         return Err(told(refill));
     }
-    if let Some(twin) = twin {
+    if let Some(former_self) = former_self {
         return Err(format!(
             "the member {} had the address of this node, and is still in the ring: start it \
              elsewhere, or {} if its data is lost",
-            twin.member,
-            advice::to_remove(twin.member, audience)
+            former_self.member,
+            advice::to_remove(former_self.member, audience)
         ));
     }
 

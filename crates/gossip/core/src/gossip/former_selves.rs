@@ -1,7 +1,7 @@
 //! Recognises a node that has lost its data directory, and has returned with a new id.
 //!
-//! Its *twin* is the member with the same address, unless the new node was given another name. A
-//! node without a configured name has its id as the name.
+//! Its *former self* is the member with the same address, unless the new node was given another
+//! name. A node without a configured name has its id as the name.
 
 use dynamokv_ring::NodeId;
 
@@ -12,7 +12,7 @@ use crate::NodeState;
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Twin {
+pub struct FormerSelf {
     /// Its id.
     pub member: NodeId,
     /// Whether it is the only such node, is in the current ring, and has the same configured name.
@@ -20,38 +20,38 @@ pub struct Twin {
 }
 
 impl Gossip {
-    /// Returns the twin of a node, if one is in a ring. O(members * log nodes).
+    /// Returns the former self of a node, if one is in a ring. O(members * log nodes).
     #[doc(hidden)]
-    pub fn twin_of(&self, id: NodeId) -> Option<Twin> {
+    pub fn former_self_of(&self, id: NodeId) -> Option<FormerSelf> {
         let ring_state = self.ring_state.as_ref()?;
         let address = self.member(id)?.profile.address.as_str();
         let name = self.configured_name(id);
 
         let coming = ring_state.open.iter().flat_map(|open| open.target.ids());
         let coming = coming.filter(|other| !ring_state.current.contains(*other));
-        let mut twins = ring_state.current.ids().chain(coming).filter(|other| {
+        let mut former_selves = ring_state.current.ids().chain(coming).filter(|other| {
             *other != id
                 && self.last_address_of(*other) == Some(address)
                 && (name.is_none() || name == self.configured_name(*other))
         });
 
-        let member = twins.next()?;
-        Some(Twin {
+        let member = former_selves.next()?;
+        Some(FormerSelf {
             member,
-            is_former_self: twins.next().is_none()
+            is_former_self: former_selves.next().is_none()
                 && ring_state.current.contains(member)
                 && name == self.configured_name(member),
         })
     }
 
-    /// Returns whether a node has stopped while it waited beside its twin, and a live node has its
-    /// address now. It is left to be forgotten.
+    /// Returns whether a node has stopped while it waited beside its former self, and a live node
+    /// has its address now. It is left to be forgotten.
     #[doc(hidden)]
     pub fn is_superseded(&self, state: &NodeState) -> bool {
         let has_address = |other: &NodeState| other.profile.address == state.profile.address;
         !self.is_live(state.id)
             && !self.in_a_ring(state.id)
-            && self.twin_of(state.id).is_some()
+            && self.former_self_of(state.id).is_some()
             && self
                 .members()
                 .any(|other| has_address(other) && self.is_live(other.id))
@@ -59,13 +59,13 @@ impl Gossip {
 
     /// Returns the member beside which a node may not join. A replacement of a member may, and so
     /// may one that has not named its member yet.
-    pub(super) fn held_by_twin(&self, state: &NodeState) -> Option<NodeId> {
+    pub(super) fn held_by_former_self(&self, state: &NodeState) -> Option<NodeId> {
         let is_granted_alone = |dead: NodeId| dead == state.id || self.in_a_ring(dead);
-        let may_be_held = self.held.twins
+        let may_be_held = self.held.former_selves
             && state.profile.status.wants_in()
             && !self.in_a_ring(state.id)
             && !state.replaces().is_some_and(is_granted_alone);
-        may_be_held.then(|| Some(self.twin_of(state.id)?.member))?
+        may_be_held.then(|| Some(self.former_self_of(state.id)?.member))?
     }
 
     fn configured_name(&self, id: NodeId) -> Option<&str> {
