@@ -12,7 +12,7 @@ use dynamokv_api::{
 };
 use dynamokv_client::{Client, ClientSecurity, Stats};
 use dynamokv_http::MethodRequests;
-use dynamokv_redis::inquiry::is_validation;
+use dynamokv_redis::keyspace_query::is_validation;
 use dynamokv_rpc::{Topology, pb};
 use dynamokv_serve::{Freshness, PauseDetector};
 use futures_util::{FutureExt, StreamExt, stream};

@@ -14,7 +14,7 @@ use crate::parsed_command::{VERBS, lower, unknown_subcommand};
 pub(crate) const VERSION: &str = "7.0.15";
 
 /// Settings of Redis, with the values that are true here.
-const FACTS: &[(&str, &str)] = &[
+const KEYSPACE_INFO: &[(&str, &str)] = &[
     ("appendonly", "yes"),
     ("databases", "16"),
     ("maxmemory", "0"),
@@ -37,7 +37,7 @@ const ENCODINGS: &[(&str, &str)] = &[
 ];
 
 /// The number of settings that `CONFIG` knows.
-pub(crate) const SETTINGS: usize = FACTS.len() + ENCODINGS.len();
+pub(crate) const SETTINGS: usize = KEYSPACE_INFO.len() + ENCODINGS.len();
 
 fn now() -> Duration {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -68,26 +68,29 @@ pub(crate) fn config(words: &[Bytes]) -> Reply {
     let current = |name: &Bytes| lower(name).replace("ziplist", "listpack");
     match (lower(&words[1]).as_str(), &words[2..]) {
         ("get", patterns @ [_, ..]) => {
-            let found = FACTS.iter().chain(ENCODINGS).filter_map(|&(name, value)| {
-                let is_match = |it: &&Bytes| matches(current(it).as_bytes(), name.as_bytes());
-                let asked = lower(patterns.iter().find(is_match)?);
-                let name = match asked.contains("ziplist") {
-                    true => name.replace("listpack", "ziplist"),
-                    false => name.to_owned(),
-                };
-                let value = match (name.as_str(), Budget::of_process().memory_limit()) {
-                    ("maxmemory", Some(limit)) => limit.to_string(),
-                    _ => value.to_owned(),
-                };
-                Some((Reply::bulk(name), Reply::bulk(value)))
-            });
+            let found = KEYSPACE_INFO
+                .iter()
+                .chain(ENCODINGS)
+                .filter_map(|&(name, value)| {
+                    let is_match = |it: &&Bytes| matches(current(it).as_bytes(), name.as_bytes());
+                    let asked = lower(patterns.iter().find(is_match)?);
+                    let name = match asked.contains("ziplist") {
+                        true => name.replace("listpack", "ziplist"),
+                        false => name.to_owned(),
+                    };
+                    let value = match (name.as_str(), Budget::of_process().memory_limit()) {
+                        ("maxmemory", Some(limit)) => limit.to_string(),
+                        _ => value.to_owned(),
+                    };
+                    Some((Reply::bulk(name), Reply::bulk(value)))
+                });
             Reply::Map(found.collect())
         }
         ("set", pairs @ [_, ..]) if pairs.len() % 2 == 0 => {
             let holds = |pair: &&[Bytes]| {
                 let name = current(&pair[0]);
                 ENCODINGS.iter().any(|(known, _)| *known == name)
-                    || FACTS.contains(&(&name, &lower(&pair[1])))
+                    || KEYSPACE_INFO.contains(&(&name, &lower(&pair[1])))
             };
             pairs
                 .chunks(2)

@@ -291,7 +291,7 @@ impl<'a> Client<'a> {
         self.access().await?;
         self.protocol = protocol;
         self.listed.profile().protocol = protocol;
-        let facts = [
+        let keyspace_info = [
             ("server", Reply::bulk("redis")),
             ("version", Reply::bulk(about::VERSION)),
             (
@@ -304,7 +304,9 @@ impl<'a> Client<'a> {
             ("modules", Reply::Array(Vec::new())),
         ];
         Ok(Reply::Map(
-            facts.map(|(name, fact)| (Reply::bulk(name), fact)).into(),
+            keyspace_info
+                .map(|(name, fact)| (Reply::bulk(name), fact))
+                .into(),
         ))
     }
 

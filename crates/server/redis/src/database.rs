@@ -10,12 +10,12 @@ use tokio::time::Instant;
 
 use crate::config::is_name;
 use crate::fault::Fault;
-use crate::inquiry::{Facts, Inquiry, Size};
 use crate::keyspace::Keyspace;
+use crate::keyspace_query::{KeyspaceInfo, KeyspaceQuery, Size};
 use crate::{Config, DEFAULT_KEYSPACE, FrontEnd, database_keyspace, database_number};
 
 /// How long a connection relies on the settings of its keyspace. They take as long to spread.
-const FACTS_HOLD: Duration = Duration::from_secs(1);
+const KEYSPACE_INFO_HOLD: Duration = Duration::from_secs(1);
 
 pub(crate) struct Database {
     pub(crate) keyspace: String,
@@ -26,7 +26,7 @@ pub(crate) struct Database {
     /// What that node has said. Until then it is `true`.
     keeps_siblings: AtomicBool,
     /// The facts that were last asked for, and when.
-    recent: Mutex<Option<(Instant, Facts)>>,
+    recent: Mutex<Option<(Instant, KeyspaceInfo)>>,
 }
 
 impl Database {
@@ -127,7 +127,7 @@ impl Keyspace<'_> {
 
     /// Learns the kind of database 0. Nothing has selected it, so a refusal is left to the command.
     async fn confirm_first(&self) -> Result<(), Fault> {
-        let facts = match self.ask(Inquiry::default()).await {
+        let keyspace_info = match self.ask(KeyspaceQuery::default()).await {
             Err(fault)
                 if matches!(
                     fault.kind(),
@@ -139,25 +139,26 @@ impl Keyspace<'_> {
             answered => answered.unwrap_or_default(),
         };
 
-        let runs_programs = facts.is_created && !facts.keeps_siblings;
+        let runs_programs = keyspace_info.is_created && !keyspace_info.keeps_siblings;
         self.front.presumes_programs.store(runs_programs, Relaxed);
-        self.database.confirm(facts.keeps_siblings);
+        self.database.confirm(keyspace_info.keeps_siblings);
         Ok(())
     }
 
     /// Returns the facts of the keyspace, without a request if they were just asked for.
-    pub(crate) async fn recent_facts(&self) -> Result<Facts, Fault> {
-        if let Some((asked, facts)) = &*self.database.recent.lock()
-            && asked.elapsed() < FACTS_HOLD
+    pub(crate) async fn recent_keyspace_info(&self) -> Result<KeyspaceInfo, Fault> {
+        if let Some((asked, keyspace_info)) = &*self.database.recent.lock()
+            && asked.elapsed() < KEYSPACE_INFO_HOLD
         {
-            return Ok(facts.clone());
+            return Ok(keyspace_info.clone());
         }
 
         let asked = Instant::now();
-        let facts = self.admit(0).await?;
+        let keyspace_info = self.admit(0).await?;
         // The first write may create the keyspace at any moment.
-        *self.database.recent.lock() = (!facts.is_unused).then(|| (asked, facts.clone()));
-        Ok(facts)
+        *self.database.recent.lock() =
+            (!keyspace_info.is_unused).then(|| (asked, keyspace_info.clone()));
+        Ok(keyspace_info)
     }
 
     /// Returns whether the keys are [counters, sets and maps](crate::crdt).
@@ -178,11 +179,11 @@ impl Keyspace<'_> {
 
     /// Asks a node whether the keyspace can serve its database. Returns the reason if it cannot.
     pub(crate) async fn obstacle(&self) -> Result<Option<String>, Fault> {
-        let obstacle = match self.ask(Inquiry::default()).await {
-            Ok(facts)
+        let obstacle = match self.ask(KeyspaceQuery::default()).await {
+            Ok(keyspace_info)
                 if self
                     .database
-                    .would_adopt(&self.front.config, facts.is_foreign) =>
+                    .would_adopt(&self.front.config, keyspace_info.is_foreign) =>
             {
                 format!(
                     "the keyspace {} has another use; name the keyspace of this database in the setting `redis-databases`, as `{}=KEYSPACE`",
@@ -190,8 +191,8 @@ impl Keyspace<'_> {
                     self.database.number.unwrap_or_default(),
                 )
             }
-            Ok(facts) => {
-                self.database.confirm(facts.keeps_siblings);
+            Ok(keyspace_info) => {
+                self.database.confirm(keyspace_info.keeps_siblings);
                 return Ok(None);
             }
             Err(Fault::Store(failure))
@@ -227,12 +228,12 @@ impl Keyspace<'_> {
         let all: Vec<_> = numbers
             .flat_map(|it| Database::numbered(config, it))
             .collect();
-        let inquiry = Inquiry {
+        let keyspace_query = KeyspaceQuery {
             keyspaces: all.iter().map(|it| it.keyspace.clone()).collect(),
             counts_keys,
-            ..Inquiry::default()
+            ..KeyspaceQuery::default()
         };
-        let described = self.ask(inquiry).await?.keyspaces;
+        let described = self.ask(keyspace_query).await?.keyspaces;
 
         let existing = all.into_iter().filter_map(|database| {
             let found = described.iter().find(|it| it.name == database.keyspace)?;

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::fault::Fault;
-use crate::inquiry::{Facts, Inquiry, explain};
 use crate::keyspace::{Keyspace, decode};
+use crate::keyspace_query::{KeyspaceInfo, KeyspaceQuery, explain};
 use crate::older_peers::is_our_refusal;
 use crate::{about, heavy};
 
@@ -21,60 +21,60 @@ const REPORT_WITHIN: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The recent reports of a port, by keyspace and command: when each was sent, and its answer.
-pub(crate) type Reports = Mutex<BTreeMap<(String, String), (Instant, Option<Facts>)>>;
+pub(crate) type Reports = Mutex<BTreeMap<(String, String), (Instant, Option<KeyspaceInfo>)>>;
 
 impl Keyspace<'_> {
     /// Sends an inquiry, which needs the role `read` for some keys.
-    pub(crate) async fn ask(&self, inquiry: Inquiry) -> Result<Facts, Fault> {
+    pub(crate) async fn ask(&self, keyspace_query: KeyspaceQuery) -> Result<KeyspaceInfo, Fault> {
         let mut get = Get::default();
-        get.program = program_of(inquiry);
-        self.inquire(get.into()).await
+        get.program = program_of(keyspace_query);
+        self.query_keyspace(get.into()).await
     }
 
     /// Checks that role, and counts commands against the request quota.
-    pub(crate) async fn admit(&self, commands: usize) -> Result<Facts, Fault> {
+    pub(crate) async fn admit(&self, commands: usize) -> Result<KeyspaceInfo, Fault> {
         self.ask(counting(commands)).await
     }
 
     /// As [`admit`](Self::admit), for one command that needs the role `write`.
-    pub(crate) async fn admit_write(&self) -> Result<Facts, Fault> {
+    pub(crate) async fn admit_write(&self) -> Result<KeyspaceInfo, Fault> {
         let write = Action::Program(program_of(counting(1)));
-        self.inquire(write.into()).await
+        self.query_keyspace(write.into()).await
     }
 
-    async fn inquire(&self, operation: Operation) -> Result<Facts, Fault> {
+    async fn query_keyspace(&self, operation: Operation) -> Result<KeyspaceInfo, Fault> {
         let request = Request::new(self.name, Bytes::new(), operation);
         let response = Box::pin(self.retry(request)).await?;
         Ok(decode(response.try_into()?)?)
     }
 
     /// Tells the operators that a command was refused, if a node answers soon.
-    pub(crate) async fn report(&self, command: &str) -> Option<Facts> {
+    pub(crate) async fn report(&self, command: &str) -> Option<KeyspaceInfo> {
         let subject = (self.name.to_owned(), command.to_owned());
         let is_recent = |sent: &Instant| sent.elapsed() < REPORT_INTERVAL;
-        if let Some((sent, facts)) = self.front.reports.lock().get(&subject)
+        if let Some((sent, keyspace_info)) = self.front.reports.lock().get(&subject)
             && is_recent(sent)
         {
-            return facts.clone();
+            return keyspace_info.clone();
         }
 
-        let inquiry = Inquiry {
+        let keyspace_query = KeyspaceQuery {
             refused: command.to_owned(),
-            ..Inquiry::default()
+            ..KeyspaceQuery::default()
         };
-        let answered = timeout(REPORT_WITHIN, self.ask(inquiry)).await;
-        let facts = answered.ok().and_then(Result::ok);
+        let answered = timeout(REPORT_WITHIN, self.ask(keyspace_query)).await;
+        let keyspace_info = answered.ok().and_then(Result::ok);
 
         let mut reports = self.front.reports.lock();
         reports.retain(|_, (sent, _)| is_recent(sent));
-        reports.insert(subject, (Instant::now(), facts.clone()));
-        facts
+        reports.insert(subject, (Instant::now(), keyspace_info.clone()));
+        keyspace_info
     }
 
     /// Reports a command with several keys, and returns its error. Libraries raise that code.
     pub(crate) async fn refuse_several(&self, command: &str) -> Fault {
-        let facts = self.report(command).await.unwrap_or_default();
-        let reason = explain(command, self.name, facts.is_unused);
+        let keyspace_info = self.report(command).await.unwrap_or_default();
+        let reason = explain(command, self.name, keyspace_info.is_unused);
         Fault::new(format!("CROSSSLOT {reason}"))
     }
 
@@ -120,14 +120,14 @@ impl Keyspace<'_> {
     }
 }
 
-fn program_of(mut inquiry: Inquiry) -> Bytes {
-    inquiry.accepts_siblings = true;
-    inquiry.into_program()
+fn program_of(mut keyspace_query: KeyspaceQuery) -> Bytes {
+    keyspace_query.accepts_siblings = true;
+    keyspace_query.into_program()
 }
 
-fn counting(commands: usize) -> Inquiry {
-    Inquiry {
+fn counting(commands: usize) -> KeyspaceQuery {
+    KeyspaceQuery {
         commands: commands.try_into().unwrap_or(u32::MAX),
-        ..Inquiry::default()
+        ..KeyspaceQuery::default()
     }
 }

@@ -12,10 +12,10 @@ mod gathered;
 #[doc(hidden)]
 pub mod heavy;
 mod info;
-#[doc(hidden)]
-pub mod inquiry;
 mod keyless;
 mod keyspace;
+#[doc(hidden)]
+pub mod keyspace_query;
 mod link;
 mod listing;
 #[doc(hidden)]

@@ -7,8 +7,8 @@ use dynamokv_ring::Token;
 
 use crate::fault::Fault;
 use crate::gathered::Gathered;
-use crate::inquiry::Inquiry;
 use crate::keyspace::Keyspace;
+use crate::keyspace_query::KeyspaceQuery;
 use crate::pages::Pages;
 use crate::parsed_command::lower;
 
@@ -75,11 +75,11 @@ impl Keyspace<'_> {
         let mut count = 0;
         let mut rest = ListKeys::default();
         loop {
-            let inquiry = Inquiry {
+            let keyspace_query = KeyspaceQuery {
                 count_after: Some(rest.cursor.clone()),
-                ..Inquiry::default()
+                ..KeyspaceQuery::default()
             };
-            let Some(part) = self.ask(inquiry).await?.count else {
+            let Some(part) = self.ask(keyspace_query).await?.count else {
                 break;
             };
 

@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 
 use crate::fault::Fault;
 use crate::gathered::Gathered;
-use crate::inquiry::NEED_NON_ATOMIC;
 use crate::keyspace::Keyspace;
+use crate::keyspace_query::NEED_NON_ATOMIC;
 use crate::parsed_command::lower;
 
 /// Keys of one command that are written, or read, at the same time.
@@ -87,7 +87,7 @@ impl Keyspace<'_> {
     /// Refuses a command that Redis runs atomically, unless the keyspace lets it go key by key.
     async fn require_non_atomic(&self, name: &str) -> Result<(), Fault> {
         // The setting may just have been turned on, so a refusal asks anew.
-        if self.recent_facts().await?.is_non_atomic || self.admit(0).await?.is_non_atomic {
+        if self.recent_keyspace_info().await?.is_non_atomic || self.admit(0).await?.is_non_atomic {
             return Ok(());
         }
         Err(self.refuse_several(name).await)
@@ -95,8 +95,8 @@ impl Keyspace<'_> {
 
     /// Returns whether a read of several keys must show them as they were at one moment.
     async fn needs_snapshots(&self) -> Result<bool, Fault> {
-        let facts = self.recent_facts().await?;
-        Ok(facts.is_linearizable && !facts.is_non_atomic)
+        let keyspace_info = self.recent_keyspace_info().await?;
+        Ok(keyspace_info.is_linearizable && !keyspace_info.is_non_atomic)
     }
 
     /// Checks all values of a command, so that none is written if one is too long.

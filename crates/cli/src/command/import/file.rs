@@ -147,8 +147,8 @@ impl Checks<'_> {
         let mut media_types = record.values.iter().flat_map(|value| &value.content_type);
         if media_types.any(|media_type| media_type.starts_with(COLLECTIONS)) {
             if self.keeps_siblings.is_none() {
-                let facts = target::facts(self.nodes, &record.keyspace).await?;
-                self.keeps_siblings = Some(facts.keeps_siblings);
+                let keyspace_info = target::keyspace_info(self.nodes, &record.keyspace).await?;
+                self.keeps_siblings = Some(keyspace_info.keeps_siblings);
             }
             if self.keeps_siblings == Some(true) {
                 row.record = Err(UNREADABLE.to_owned());

@@ -8,7 +8,7 @@ use dynamokv::objects::crdt::sort_key;
 use dynamokv::storage::crdt::{NUMBER, parse_number};
 use dynamokv_api::command;
 use dynamokv_backup::Spans;
-use dynamokv_redis::inquiry::{Facts, Inquiry};
+use dynamokv_redis::keyspace_query::{KeyspaceInfo, KeyspaceQuery};
 use dynamokv_redis::older_peers::exceeded_limit;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol, Reply};
 use dynamokv_rpc::pb;
@@ -42,13 +42,13 @@ pub(super) struct Target {
 impl Target {
     /// Finds out how a keyspace takes the keys of Redis, of which `first_key` is one.
     pub(super) async fn open(nodes: &Nodes, keyspace: &str, first_key: &[u8]) -> Result<Self> {
-        let facts = facts(nodes, keyspace).await?;
-        if !facts.keeps_siblings {
+        let keyspace_info = keyspace_info(nodes, keyspace).await?;
+        if !keyspace_info.keeps_siblings {
             return Self::probe(nodes, keyspace, first_key).await;
         }
 
         // Its kind decides which commands work, and cannot be changed once it has keys.
-        if !facts.is_created && keyspace != "default" {
+        if !keyspace_info.is_created && keyspace != "default" {
             let message = format!("keyspace {keyspace:?} was not created");
             let create = command!("dynamokv keyspace create {}", keyspace);
             return Err(Error::Usage(message).with_hint(format!(
@@ -66,7 +66,7 @@ impl Target {
             keyspace: keyspace.to_owned(),
             value_bytes_max: ROW_BYTES_MAX,
             keeps_siblings: true,
-            is_for_strings: facts.is_for_strings,
+            is_for_strings: keyspace_info.is_for_strings,
             time: Duration::from_millis(state.now_ms),
             probed_at: Instant::now(),
         })
@@ -174,11 +174,11 @@ impl Target {
 }
 
 /// Returns what a node says of a keyspace; the defaults if it refuses to tell this caller.
-pub(super) async fn facts(nodes: &Nodes, keyspace: &str) -> Result<Facts> {
-    let mut inquiry = Inquiry::default();
-    inquiry.accepts_siblings = true;
+pub(super) async fn keyspace_info(nodes: &Nodes, keyspace: &str) -> Result<KeyspaceInfo> {
+    let mut keyspace_query = KeyspaceQuery::default();
+    keyspace_query.accepts_siblings = true;
 
-    match send(nodes, keyspace, Bytes::new(), inquiry.into_program()).await {
+    match send(nodes, keyspace, Bytes::new(), keyspace_query.into_program()).await {
         Err(error) if error.is_not_done() => Err(error),
         answer => Ok(answer.unwrap_or_default()),
     }
@@ -186,9 +186,9 @@ pub(super) async fn facts(nodes: &Nodes, keyspace: &str) -> Result<Facts> {
 
 /// Returns whether Redis clients get a keyspace that has the name of a database as that database.
 pub(super) async fn is_database(nodes: &Nodes, keyspace: &str) -> Result<bool> {
-    let inquiry = Inquiry::default().into_program();
-    match send::<Facts>(nodes, keyspace, Bytes::new(), inquiry).await {
-        Ok(facts) => Ok(!facts.is_foreign),
+    let keyspace_query = KeyspaceQuery::default().into_program();
+    match send::<KeyspaceInfo>(nodes, keyspace, Bytes::new(), keyspace_query).await {
+        Ok(keyspace_info) => Ok(!keyspace_info.is_foreign),
         // The keyspace keeps siblings, or the node is of a release without databases.
         Err(Error::Usage(_)) => Ok(false),
         Err(error) => Err(error),

@@ -10,7 +10,7 @@ use dynamokv_api::{
 };
 use dynamokv_coordinator::replication::batch::{Progress, complete};
 use dynamokv_coordinator::{Error, GetRequest, Membership, PutRequest, View, WriteOptions};
-use dynamokv_redis::inquiry::Inquiry;
+use dynamokv_redis::keyspace_query::KeyspaceQuery;
 use dynamokv_storage::ObjectKey;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use tokio::time::Instant;
@@ -122,9 +122,11 @@ impl<'a> Dispatcher<'a> {
             return;
         }
         if authorized.is_ok()
-            && let Some(inquiry) = request.keyless_program().and_then(Inquiry::from_program)
+            && let Some(keyspace_query) = request
+                .keyless_program()
+                .and_then(KeyspaceQuery::from_program)
         {
-            let answered = gate.inquire(self.caller, request, inquiry);
+            let answered = gate.query_keyspace(self.caller, request, keyspace_query);
             let answered = answered.map(move |outcome| (index, outcome));
             self.others.push(Progress::Alone(answered.boxed()));
             return;

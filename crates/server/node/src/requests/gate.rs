@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dynamokv_api::command;
 use dynamokv_api::{Deleted, ErrorKind, Failure, KeyspaceSettings, Reason};
 use dynamokv_coordinator::{Degrade, Error, PutRequest, View, WriteOptions};
-use dynamokv_redis::inquiry::FIRST_WRITE;
+use dynamokv_redis::keyspace_query::FIRST_WRITE;
 use dynamokv_redis_core::Outline;
 use dynamokv_storage::{Error as StorageError, Keyspace, ObjectKey, State};
 use dynamokv_vclock::CausalContext;

@@ -18,9 +18,9 @@
 //!
 //! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes the data of a key.
 //! [`records`] in bulk pass the same rules where they are new writes, and [`programs`] those of ttl
-//! and quota once their result is known. An [`inquiry`] has no key, and passes those up to the quota.
-//! A [`watch`] passes them for each of its reads, and counts once against the quota. A [`creation`]
-//! is an admin command, and passes only the role and the start.
+//! and quota once their result is known. An [`keyspace_query`] has no key, and passes those up to
+//! the quota. A [`watch`] passes them for each of its reads, and counts once against the quota. A
+//! [`creation`] is an admin command, and passes only the role and the start.
 //!
 //! [`parse`]: crate::objects::parse
 
@@ -35,9 +35,9 @@ mod delete_range;
 mod gate;
 pub(crate) mod gateways;
 mod group;
-mod inquiry;
 pub(crate) mod items;
 pub(crate) mod keys;
+mod keyspace_query;
 mod ordinary;
 pub(crate) mod other_data;
 mod probe;
@@ -56,7 +56,7 @@ use std::sync::Arc;
 
 use dynamokv_api::{Caller, Failure, Method, Outcome, Outcomes, Request, Response, Store};
 use dynamokv_coordinator::Membership;
-use dynamokv_redis::inquiry::is_validation;
+use dynamokv_redis::keyspace_query::is_validation;
 use dynamokv_storage::planted;
 use tokio::time::Instant;
 

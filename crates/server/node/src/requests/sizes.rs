@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Error, Membership, Options};
-use dynamokv_redis::inquiry::Size;
+use dynamokv_redis::keyspace_query::Size;
 use dynamokv_storage::{Keyspace, ObjectKey, lives_until};
 use parking_lot::Mutex;
 use tokio::time::Instant;

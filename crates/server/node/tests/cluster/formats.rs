@@ -3,7 +3,7 @@
 use dynamokv::UsageReport;
 use dynamokv_antientropy::HashTrees;
 use dynamokv_api::ListKeys;
-use dynamokv_redis::inquiry::{Count, Description, Facts, Inquiry, Size};
+use dynamokv_redis::keyspace_query::{Count, Description, KeyspaceInfo, KeyspaceQuery, Size};
 use dynamokv_redis_core::{Answer, Program, Protocol, Stamp};
 use dynamokv_security::{Token, TokenRecord};
 use dynamokv_testkit::golden::{check_fields, from_hex};
@@ -85,8 +85,8 @@ fn redis_answers() {
 }
 
 #[test]
-fn redis_inquiries() {
-    check_fields::<Inquiry>(
+fn redis_keyspace_queries() {
+    check_fields::<KeyspaceQuery>(
         r#"48 01   = is_inquiry: true
            50 ac02 = commands: 300
            5a 0161 = refused: "a"
@@ -96,7 +96,7 @@ fn redis_inquiries() {
            7a 01ff = count_after: Some(b"\xff")"#,
     );
 
-    check_fields::<Facts>(
+    check_fields::<KeyspaceInfo>(
         r#"50 01       = is_foreign: true
            58 01       = is_unused: true
            60 ac02     = copies: 300

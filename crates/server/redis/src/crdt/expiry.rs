@@ -10,7 +10,7 @@ use dynamokv_redis_core::{Change, Command, Context, Entry, Expiry, Key, Reply};
 
 use super::{CrdtCommand, refusal};
 use crate::fault::Fault;
-use crate::inquiry::NEEDS_AGREEMENT;
+use crate::keyspace_query::NEEDS_AGREEMENT;
 
 impl CrdtCommand<'_> {
     /// `string` is what the placeholder shows to a command that also reads it.

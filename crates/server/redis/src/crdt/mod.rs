@@ -23,8 +23,8 @@ use tokio::time::Instant;
 pub(crate) use self::cursors::Cursors;
 use self::read::Shown;
 use crate::fault::Fault;
-use crate::inquiry::{NEEDS_AGREEMENT, SIBLING_WRITE, explain};
 use crate::keyspace::Keyspace;
+use crate::keyspace_query::{NEEDS_AGREEMENT, SIBLING_WRITE, explain};
 
 /// The commands on keys that such a keyspace serves.
 #[rustfmt::skip]
@@ -128,7 +128,9 @@ impl Keyspace<'_> {
     /// Refuses a write unless an operator has accepted what commands mean with siblings.
     async fn check_writable(&self) -> Result<(), Fault> {
         // A refusal rests on new facts, since the setting may just have been made.
-        if !self.recent_facts().await?.refuses_writes || !self.admit(0).await?.refuses_writes {
+        if !self.recent_keyspace_info().await?.refuses_writes
+            || !self.admit(0).await?.refuses_writes
+        {
             return Ok(());
         }
 
@@ -163,9 +165,9 @@ impl Keyspace<'_> {
             return Ok(false);
         }
 
-        let facts = self.admit(0).await?;
-        if !facts.keeps_siblings || facts.is_non_atomic {
-            return Ok(facts.keeps_siblings);
+        let keyspace_info = self.admit(0).await?;
+        if !keyspace_info.keeps_siblings || keyspace_info.is_non_atomic {
+            return Ok(keyspace_info.keeps_siblings);
         }
 
         self.report(NEEDS_AGREEMENT).await;

@@ -10,7 +10,7 @@ use super::CrdtCommand;
 use super::expiry::requested;
 use super::read::Parts;
 use crate::fault::Fault;
-use crate::inquiry::NEEDS_AGREEMENT;
+use crate::keyspace_query::NEEDS_AGREEMENT;
 
 /// What a `SET` or one of its kin asks for.
 struct Assignment {

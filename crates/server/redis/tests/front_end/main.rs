@@ -14,7 +14,7 @@ use dynamokv_api::{
     Caller, ErrorKind, Failure, HybridTime, Mutation, NodeId, Operation, Outcome, Outcomes, Reason,
     Request, Store, Value, Values, concurrently,
 };
-use dynamokv_redis::inquiry::{Facts, Inquiry};
+use dynamokv_redis::keyspace_query::{KeyspaceInfo, KeyspaceQuery};
 use dynamokv_redis::{Config, Error, FrontEnd, command_table};
 use dynamokv_redis_core::{Change, Context, Entry, Key, Program, Stamp};
 use dynamokv_serve::{Listener, PauseDetector, Server};
@@ -81,19 +81,19 @@ impl Memory {
         stamp.memory_ms = 1;
         let (program, idempotency_key) = match request.operation.into_flags() {
             Operation::Get(_) if request.keyspace == "siblings" => {
-                let facts = Facts {
+                let keyspace_info = KeyspaceInfo {
                     keeps_siblings: true,
-                    ..Facts::default()
+                    ..KeyspaceInfo::default()
                 };
-                return respond(facts.encode_to_vec().into());
+                return respond(keyspace_info.encode_to_vec().into());
             }
-            Operation::Get(get) if Inquiry::from_program(&get.program).is_some() => {
-                let facts = Facts {
+            Operation::Get(get) if KeyspaceQuery::from_program(&get.program).is_some() => {
+                let keyspace_info = KeyspaceInfo {
                     is_linearizable: !*self.lacks_stamps.lock(),
                     is_non_atomic: !*self.is_atomic.lock(),
-                    ..Facts::default()
+                    ..KeyspaceInfo::default()
                 };
-                return respond(facts.encode_to_vec().into());
+                return respond(keyspace_info.encode_to_vec().into());
             }
             Operation::Crdt(_) => return Ok(one_element().into()),
             Operation::Get(get) => (get.program, None),

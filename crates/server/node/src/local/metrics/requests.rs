@@ -45,7 +45,7 @@ impl Requests {
         if is_authorized
             && is_key
             && key.len() + keyspace.len() <= HOT_BYTES_MAX
-            && !dynamokv_redis::inquiry::is_validation(request)
+            && !dynamokv_redis::keyspace_query::is_validation(request)
         {
             self.hottest.note(keyspace, key);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dynamokv_redis::inquiry::{
+use dynamokv_redis::keyspace_query::{
     FIRST_WRITE, NEED_NON_ATOMIC, NEEDS_AGREEMENT, SIBLING_WRITE, explain,
 };
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dynamokv_api::{DataType, KeyspaceSettings, ListKeys};
 use dynamokv_coordinator::{Error, Membership, ReplicaError, Scan, ScanAsk, View};
-use dynamokv_redis::inquiry::Count;
+use dynamokv_redis::keyspace_query::Count;
 use dynamokv_ring::{PartitionId, Placement, Token};
 use dynamokv_storage::{Keyspace, ObjectKey};
 use futures_util::future::BoxFuture;

@@ -6,7 +6,7 @@ use dynamokv_api::{
 };
 use dynamokv_coordinator::quorum::zones::local_copies;
 use dynamokv_coordinator::{Error, Membership};
-use dynamokv_redis::inquiry::{Count, Description, Facts, Inquiry};
+use dynamokv_redis::keyspace_query::{Count, Description, KeyspaceInfo, KeyspaceQuery};
 use dynamokv_storage::Keyspace;
 use prost::Message;
 use tokio::time::Instant;
@@ -18,28 +18,30 @@ use crate::objects::{Call, ProgramReply, parse};
 
 impl Gate {
     /// Serves an authorized request whose program is this inquiry.
-    pub(super) async fn inquire(
+    pub(super) async fn query_keyspace(
         &self,
         caller: &dyn Caller,
         request: Request,
-        inquiry: Inquiry,
+        keyspace_query: KeyspaceQuery,
     ) -> Outcome {
         let arrived = Instant::now();
         let answered = async {
-            let mut facts = self.facts(caller, request.keyspace(), &inquiry).await?;
-            if let Some(after) = inquiry.count_after.clone() {
-                facts.count = self.count(caller, &request, after).await?;
+            let mut keyspace_info = self
+                .keyspace_info(caller, request.keyspace(), &keyspace_query)
+                .await?;
+            if let Some(after) = keyspace_query.count_after.clone() {
+                keyspace_info.count = self.count(caller, &request, after).await?;
             }
 
-            let answer = facts.encode_to_vec().into();
+            let answer = keyspace_info.encode_to_vec().into();
             let by = self.core.me;
             Ok(ProgramReply { answer, by }.into())
         };
         let outcome: Outcome = answered.await;
 
         // Metrics count what quotas count.
-        let is_listing = inquiry.count_after.is_some() && self.core.has_format_11();
-        if inquiry.commands == 0 && !is_listing {
+        let is_listing = keyspace_query.count_after.is_some() && self.core.has_format_11();
+        if keyspace_query.commands == 0 && !is_listing {
             return outcome.map_err(|mut failure| {
                 self.name_nodes(&mut failure);
                 failure
@@ -53,40 +55,40 @@ impl Gate {
         self.conclude(arrival, outcome)
     }
 
-    async fn facts(
+    async fn keyspace_info(
         &self,
         caller: &dyn Caller,
         name: &str,
-        inquiry: &Inquiry,
-    ) -> Result<Facts, Error> {
+        keyspace_query: &KeyspaceQuery,
+    ) -> Result<KeyspaceInfo, Error> {
         let core = self.core.as_ref();
         let keyspace = Keyspace::new(name)?;
         self.await_start().await?;
         if !core.cluster.view().has_member(core.me) {
             return Err(Error::NotMember);
         }
-        self.refusals.note(&keyspace, &inquiry.refused);
+        self.refusals.note(&keyspace, &keyspace_query.refused);
 
         let doubted = |refusal| self.unless_outdated(refusal);
         let admitted = core.keyspaces.admit(&keyspace, false);
         let (settings, _) = admitted.map_err(|refusal| self.refusal_of(&keyspace, refusal))?;
         let is_intended = first_use::may_keep_siblings(name, &settings);
         let keeps_siblings = settings.keeps_siblings() && is_intended;
-        if !(keeps_siblings && inquiry.accepts_siblings) {
+        if !(keeps_siblings && keyspace_query.accepts_siblings) {
             programs::admit(core, &settings, &keyspace).map_err(doubted)?;
         }
 
-        if inquiry.commands > 0 {
-            let charge = || Charge::Whole(inquiry.commands as usize);
+        if keyspace_query.commands > 0 {
+            let charge = || Charge::Whole(keyspace_query.commands as usize);
             let present = core.keyspaces.present(&keyspace);
             core.metadata.quotas.admit(&settings, &present, charge)?;
         }
 
         let is_foreign = |name| first_use::is_foreign(&core.keyspaces, &core.metadata, name);
         let mut keyspaces = Vec::new();
-        for name in &inquiry.keyspaces {
+        for name in &keyspace_query.keyspaces {
             if core.keyspaces.is_created(name) && caller.can_read_in(name) {
-                let size = match inquiry.counts_keys {
+                let size = match keyspace_query.counts_keys {
                     true => self.sizes.of(core, name).await.ok(),
                     false => None,
                 };
@@ -99,7 +101,7 @@ impl Gate {
         }
 
         let is_allowed = settings.allows_redis_siblings();
-        Ok(Facts {
+        Ok(KeyspaceInfo {
             is_foreign: is_foreign(name),
             is_unused: first_use::is_due(&core.keyspaces, &keyspace),
             copies: self.copies_before_reply(&settings, keeps_siblings),
@@ -118,7 +120,7 @@ impl Gate {
     async fn count(
         &self,
         caller: &dyn Caller,
-        inquiry: &Request,
+        keyspace_query: &Request,
         after: Bytes,
     ) -> Result<Option<Count>, Failure> {
         let core = self.core.as_ref();
@@ -128,8 +130,8 @@ impl Gate {
 
         let mut list = ListKeys::default();
         list.cursor = after;
-        let mut request = Request::new(inquiry.keyspace(), "", list);
-        request.timeout = inquiry.timeout;
+        let mut request = Request::new(keyspace_query.keyspace(), "", list);
+        request.timeout = keyspace_query.timeout;
         caller.authorize(&request)?;
 
         let (call, _) = parse(request, core.config.value_bytes_max)?;

@@ -10,14 +10,14 @@ use dynamokv_redis_core::Outline;
 use prost::Message;
 
 /// Room for the names of a thousand databases.
-const INQUIRY_BYTES_MAX: usize = 66 << 10;
+const KEYSPACE_QUERY_BYTES_MAX: usize = 66 << 10;
 
 /// The request. Its tags differ from those of a program.
 #[derive(Clone, PartialEq, Message)]
-pub struct Inquiry {
+pub struct KeyspaceQuery {
     /// Tells an inquiry from a program for the empty key, which an earlier gateway passes on.
     #[prost(bool, tag = "9")]
-    pub(crate) is_inquiry: bool,
+    pub(crate) is_keyspace_query: bool,
     /// The number of commands that count against the request quota.
     #[prost(uint32, tag = "10")]
     pub commands: u32,
@@ -39,21 +39,21 @@ pub struct Inquiry {
     pub count_after: Option<Bytes>,
 }
 
-impl Inquiry {
+impl KeyspaceQuery {
     /// Returns the program of its request.
     pub fn into_program(mut self) -> Bytes {
-        self.is_inquiry = true;
+        self.is_keyspace_query = true;
         self.encode_to_vec().into()
     }
 
     /// Returns `None` if the program is no inquiry.
     pub fn from_program(program: &Bytes) -> Option<Self> {
-        if program.len() > INQUIRY_BYTES_MAX {
+        if program.len() > KEYSPACE_QUERY_BYTES_MAX {
             return None;
         }
         Self::decode(program.as_ref())
             .ok()
-            .filter(|it| it.is_inquiry)
+            .filter(|it| it.is_keyspace_query)
     }
 }
 
@@ -62,9 +62,9 @@ pub fn is_validation(request: &Request) -> bool {
     matches!(&request.operation, Operation::Get(get) if Outline::of(&get.program).is_validation())
 }
 
-/// The answer to an [`Inquiry`].
+/// The answer to an [`KeyspaceQuery`].
 #[derive(Clone, PartialEq, Message)]
-pub struct Facts {
+pub struct KeyspaceInfo {
     /// Whether the keyspace has the name of a database, and was not created as one.
     #[prost(bool, tag = "10")]
     pub is_foreign: bool,
@@ -117,7 +117,7 @@ pub struct Description {
     /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// As in [`Facts`].
+    /// As in [`KeyspaceInfo`].
     #[prost(bool, tag = "2")]
     pub is_foreign: bool,
     /// `None` if its keys were not counted.
