@@ -43,7 +43,7 @@ struct Move {
 }
 
 /// What a node knows of the others.
-pub(crate) struct Attendance {
+pub(crate) struct Participants {
     pub(crate) view: ChangeView,
     /// The nodes that it would go on without.
     pub(crate) absent: Nodes,
@@ -74,55 +74,56 @@ impl Barrier {
     }
 
     /// Returns the absent nodes that a node need not wait for to enter `stage`.
-    pub(crate) fn excused(&self, stage: Stage, attendance: &Attendance) -> Nodes {
-        let mut missing = self.behind(stage, attendance);
+    pub(crate) fn excused(&self, stage: Stage, participants: &Participants) -> Nodes {
+        let mut missing = self.behind(stage, participants);
         if stage == Stage::SingleNew && !missing.is_empty() {
-            missing = &self.awaited(attendance) - &attendance.sealed;
-            if !missing.is_subset(&attendance.absent)
-                || !self.indispensable(stage, &missing, attendance).is_empty()
+            missing = &self.awaited(participants) - &participants.sealed;
+            if !missing.is_subset(&participants.absent)
+                || !self.indispensable(stage, &missing, participants).is_empty()
             {
                 return Nodes::new();
             }
         }
 
-        let defers = |id: &NodeId| stage == Stage::ReadNew && attendance.deferring.contains(id);
-        missing.retain(|id| attendance.absent.contains(id) || defers(id));
-        &missing - &self.indispensable(stage, &missing, attendance)
+        let defers = |id: &NodeId| stage == Stage::ReadNew && participants.deferring.contains(id);
+        missing.retain(|id| participants.absent.contains(id) || defers(id));
+        &missing - &self.indispensable(stage, &missing, participants)
     }
 
     /// Returns the absent or deferring nodes without which reads cannot move to the next ring.
-    pub(crate) fn blockers(&self, attendance: &Attendance) -> Nodes {
-        let not_coming = &attendance.absent | &attendance.deferring;
-        let missing = &self.behind(Stage::ReadNew, attendance) & &not_coming;
-        self.indispensable(Stage::ReadNew, &missing, attendance)
+    pub(crate) fn blockers(&self, participants: &Participants) -> Nodes {
+        let not_coming = &participants.absent | &participants.deferring;
+        let missing = &self.behind(Stage::ReadNew, participants) & &not_coming;
+        self.indispensable(Stage::ReadNew, &missing, participants)
     }
 
     /// Returns whether a node at `ReadNew` should seal it: only absent nodes read from the old ring,
     /// in its own opinion or in that of another node.
-    pub(crate) fn is_seal_due(&self, attendance: &Attendance) -> bool {
-        let behind = self.behind(Stage::SingleNew, attendance);
-        !behind.is_empty() && behind.is_subset(&attendance.absent) || !attendance.sealed.is_empty()
+    pub(crate) fn is_seal_due(&self, participants: &Participants) -> bool {
+        let behind = self.behind(Stage::SingleNew, participants);
+        !behind.is_empty() && behind.is_subset(&participants.absent)
+            || !participants.sealed.is_empty()
     }
 
     /// Returns the nodes of both rings that are not being removed.
-    fn awaited(&self, attendance: &Attendance) -> Nodes {
-        &self.needed - &attendance.view.excused
+    fn awaited(&self, participants: &Participants) -> Nodes {
+        &self.needed - &participants.view.excused
     }
 
     /// Returns the nodes that have not reached the stage before `stage`. A node that joins enters
     /// `Announced` after the members.
-    fn behind(&self, stage: Stage, attendance: &Attendance) -> Nodes {
+    fn behind(&self, stage: Stage, participants: &Participants) -> Nodes {
         let before = stage.before().or(Some(Stage::Announced));
-        let stage_of = |id: &NodeId| attendance.view.marks.get(id)?.stage_of(self.change.id());
+        let stage_of = |id: &NodeId| participants.view.marks.get(id)?.stage_of(self.change.id());
 
-        let mut behind = self.awaited(attendance);
+        let mut behind = self.awaited(participants);
         behind.retain(|id| stage_of(id) < before);
         behind
     }
 
     /// Returns those of the `missing` nodes that belong to a group without a majority. Such a group
     /// needs all its nodes that are not being removed.
-    fn indispensable(&self, stage: Stage, missing: &Nodes, attendance: &Attendance) -> Nodes {
+    fn indispensable(&self, stage: Stage, missing: &Nodes, participants: &Participants) -> Nodes {
         let target = &self.change.target;
         if missing.is_empty() || target.replicas != self.current.replicas {
             return missing.clone();
@@ -130,12 +131,12 @@ impl Barrier {
 
         // A node that is excused from its transfer refills from the other owners. One that has
         // streamed and then failed is of no use for that.
-        let mut present = &self.awaited(attendance) - missing;
+        let mut present = &self.awaited(participants) - missing;
         let mut deferring = Nodes::new();
         if stage == Stage::ReadNew {
-            deferring = missing & &attendance.deferring;
+            deferring = missing & &participants.deferring;
             present.extend(&deferring);
-            present.retain(|id| !attendance.absent.contains(id));
+            present.retain(|id| !participants.absent.contains(id));
         }
 
         let mut in_minority = Nodes::new();
@@ -153,7 +154,7 @@ impl Barrier {
                 // The gaps of several changes must not add up.
                 let mut lacking = &(new - old) & &deferring;
                 if !lacking.is_empty() {
-                    lacking.extend(&attendance.refilling);
+                    lacking.extend(&participants.refilling);
                 }
 
                 let complete = &present - &lacking;

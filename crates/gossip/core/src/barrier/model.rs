@@ -144,7 +144,7 @@ impl Model {
             true => !progress.admits(*node, Some(Stage::Streamed)),
             false => progress.stages[*node] >= Some(Stage::ReadNew),
         };
-        let mut attendance = Attendance {
+        let mut participants = Participants {
             view: ChangeView {
                 marks: marks.collect(),
                 excused: Nodes::new(),
@@ -157,12 +157,13 @@ impl Model {
 
         let stage = Stage::after(progress.stages[node])?;
         if stage == Stage::ReadNew {
-            attendance.absent = &self.barrier.behind(stage, &attendance) - &attendance.deferring;
+            participants.absent =
+                &self.barrier.behind(stage, &participants) - &participants.deferring;
         }
-        attendance.view.excused = self.barrier.excused(stage, &attendance);
+        participants.view.excused = self.barrier.excused(stage, &participants);
         let own = ChangeProgress::new(NodeId(node as u64), mark(node));
-        let lost = own.lost_stage(&self.ring_state, &attendance.view);
-        let step = lost.or_else(|| own.next_step(&self.ring_state, &attendance.view))?;
+        let lost = own.lost_stage(&self.ring_state, &participants.view);
+        let step = lost.or_else(|| own.next_step(&self.ring_state, &participants.view))?;
         Some(step.stage)
     }
 
@@ -339,7 +340,7 @@ fn a_transfer_is_waited_for_if_another_new_owner_has_failed_after_its_own() {
     };
     let late = ids(0b10000);
     let others = &barrier.needed - &late;
-    let mut attendance = Attendance {
+    let mut participants = Participants {
         view: ChangeView {
             marks: others.into_iter().map(|id| (id, streamed)).collect(),
             excused: Nodes::new(),
@@ -349,10 +350,10 @@ fn a_transfer_is_waited_for_if_another_new_owner_has_failed_after_its_own() {
         deferring: Nodes::new(),
         refilling: Nodes::new(),
     };
-    assert_eq!(barrier.excused(Stage::ReadNew, &attendance), late);
+    assert_eq!(barrier.excused(Stage::ReadNew, &participants), late);
 
-    attendance.absent = ids(0b11000);
-    assert_eq!(barrier.excused(Stage::ReadNew, &attendance), Nodes::new());
+    participants.absent = ids(0b11000);
+    assert_eq!(barrier.excused(Stage::ReadNew, &participants), Nodes::new());
 }
 
 #[test]
@@ -373,7 +374,7 @@ fn deferring_nodes_are_waited_for_only_where_they_leave_no_majority() {
             stage: Stage::Streamed,
         };
         let others = &barrier.needed - &ids(deferring | absent);
-        let attendance = Attendance {
+        let participants = Participants {
             view: ChangeView {
                 marks: others.into_iter().map(|id| (id, streamed)).collect(),
                 excused: Nodes::new(),
@@ -383,7 +384,7 @@ fn deferring_nodes_are_waited_for_only_where_they_leave_no_majority() {
             deferring: ids(deferring),
             refilling: ids(refilling),
         };
-        let found = barrier.excused(Stage::ReadNew, &attendance);
+        let found = barrier.excused(Stage::ReadNew, &participants);
         assert_eq!(found, ids(excused), "{new:b} {deferring:b} {absent:b}");
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use dynamokv_ring::NodeId;
 
 use super::Gossip;
-use crate::barrier::{Attendance, Barrier};
+use crate::barrier::{Barrier, Participants};
 use crate::{ChangeProgress, ChangeView, Event, KEY_RECOVERING, Result, RingState, Stage};
 
 /// Key of the id of the last change in which a node has sealed `ReadNew`.
@@ -67,10 +67,10 @@ impl Gossip {
             return self.change_view();
         };
 
-        let mut attendance = self.attendance(barrier);
-        let excused = barrier.excused(stage, &attendance);
-        attendance.view.excused.extend(excused);
-        attendance.view
+        let mut participants = self.participants(barrier);
+        let excused = barrier.excused(stage, &participants);
+        participants.view.excused.extend(excused);
+        participants.view
     }
 
     /// Returns the nodes that the open change waits for: for this node's next stage, or since a
@@ -90,7 +90,7 @@ impl Gossip {
     /// Returns the absent or deferring nodes without which reads cannot move to the next ring.
     #[doc(hidden)]
     pub fn change_blockers(&self) -> BTreeSet<NodeId> {
-        let blockers = |barrier: &Barrier| barrier.blockers(&self.attendance(barrier));
+        let blockers = |barrier: &Barrier| barrier.blockers(&self.participants(barrier));
         self.barrier().map(blockers).unwrap_or_default()
     }
 
@@ -98,8 +98,8 @@ impl Gossip {
     /// ring, also after a restart, and then [say so](Self::set_sealed).
     pub fn is_seal_due(&self) -> bool {
         let is_due = |barrier: &Barrier| {
-            let attendance = self.attendance(barrier);
-            !attendance.sealed.contains(&self.local.id) && barrier.is_seal_due(&attendance)
+            let participants = self.participants(barrier);
+            !participants.sealed.contains(&self.local.id) && barrier.is_seal_due(&participants)
         };
         self.own_stage() == Some(Stage::ReadNew) && self.barrier().is_some_and(is_due)
     }
@@ -144,7 +144,7 @@ impl Gossip {
         self.barrier.as_ref().filter(is_open)
     }
 
-    fn attendance(&self, barrier: &Barrier) -> Attendance {
+    fn participants(&self, barrier: &Barrier) -> Participants {
         let change = barrier.change.id().to_string();
         let nodes_with = |key| {
             let states = self
@@ -163,7 +163,7 @@ impl Gossip {
         let may_be_absent =
             |id: &NodeId| barrier.change.target.contains(*id) || removals.contains(id);
 
-        Attendance {
+        Participants {
             view: self.change_view(),
             absent: self.absent.iter().copied().filter(may_be_absent).collect(),
             sealed: nodes_with(KEY_SEALED),

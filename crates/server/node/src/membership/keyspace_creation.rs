@@ -7,7 +7,7 @@
 //! 3. When all members have, each searches again, and reports the keyspace as *empty*.
 //! 4. When all members have, the one with the lowest id opens the keyspace.
 //!
-//! A member that finds a key withdraws the creation. The [`Attendance`] says which members are
+//! A member that finds a key withdraws the creation. The [`Participants`] says which members are
 //! skipped because they are away. What only they have becomes the *late keys* of the keyspace.
 //!
 //! Invariant: a keyspace opens without keys. The second search begins after all members refuse
@@ -31,8 +31,8 @@ use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, own_records};
 use crate::cluster::catalog::{Entry, Next, Proposer, reachable};
-use crate::cluster::settings::attendance::{Attendance, Missing};
 use crate::cluster::settings::keyspace_entry::KeyspaceEntry;
+use crate::cluster::settings::participants::{Missing, Participants};
 use crate::cluster::settings::{COMMAND_WAIT, CreationProgress, Creations, Metadata};
 use crate::local::ticks;
 use crate::registers::{Registers, catch_up, founding};
@@ -101,14 +101,14 @@ async fn step(
         .extend(search(base, metadata, new, worker).await?);
     metadata.creations.lock().own = own.clone();
 
-    let mut members = ask_others(base, &Attendance::now(base)).await;
+    let mut members = ask_others(base, &Participants::now(base)).await;
     members.insert(base.me, own.clone());
 
     // The second search.
-    let attendance = Attendance::now(base);
+    let participants = Participants::now(base);
     let mut due = Vec::new();
     for &defined in &pending {
-        let unaware = missing(&attendance, &members, defined, Report::Refused);
+        let unaware = missing(&participants, &members, defined, Report::Refused);
         if unaware.awaited.is_empty() && !Report::Empty.is_in(&own, defined) {
             due.push(defined);
             if unaware.skips_any {
@@ -120,7 +120,7 @@ async fn step(
 
     let is_linearizable = |defined: &&Defined| defined.settings.is_some_and(|it| it.linearizable);
     if due.iter().any(is_linearizable)
-        && !prepare_votes(registers, &attendance, &members, worker).await
+        && !prepare_votes(registers, &participants, &members, worker).await
     {
         due.retain(|defined| !is_linearizable(defined));
     }
@@ -131,12 +131,12 @@ async fn step(
     // Open the keyspaces that wait for no member.
     let mut waits_for = BTreeMap::new();
     for defined in pending {
-        let mut absent = missing(&attendance, &members, defined, Report::Refused);
+        let mut absent = missing(&participants, &members, defined, Report::Refused);
         if absent.awaited.is_empty() {
-            absent = missing(&attendance, &members, defined, Report::Empty);
+            absent = missing(&participants, &members, defined, Report::Empty);
         }
 
-        if absent.awaited.is_empty() && leads(base, &attendance) {
+        if absent.awaited.is_empty() && leads(base, &participants) {
             // A member that has returned meanwhile may have handed keys to one that has searched.
             let has_skipped = |theirs| Report::Skipping.is_in(theirs, defined);
             let outcome = Outcome::Opened {
@@ -155,11 +155,11 @@ async fn step(
 /// keyspace might not survive the loss of one node in its first moments.
 async fn prepare_votes(
     registers: &Registers,
-    attendance: &Attendance,
+    participants: &Participants,
     reports: &BTreeMap<NodeId, Creations>,
     worker: &Worker,
 ) -> bool {
-    if attendance.is_full() {
+    if participants.is_full() {
         return catch_up::unusable(registers, &registers.cluster.view()).is_empty();
     }
 
@@ -169,10 +169,10 @@ async fn prepare_votes(
 }
 
 /// Returns whether it is for this node to open keyspaces. If two do, the catalog takes the first.
-fn leads(base: &Base, attendance: &Attendance) -> bool {
+fn leads(base: &Base, participants: &Participants) -> bool {
     let view = base.cluster.view();
     let removals = base.cluster.gossip().with(|gossip| gossip.removals());
-    let mut staying = attendance.present.difference(&removals);
+    let mut staying = participants.present.difference(&removals);
     staying.find(|node| view.current.contains(**node)) == Some(&base.me)
 }
 
@@ -207,12 +207,12 @@ enum Outcome {
 
 /// Returns the members that have not made a report.
 fn missing(
-    attendance: &Attendance,
+    participants: &Participants,
     reports: &BTreeMap<NodeId, Creations>,
     defined: &Defined,
     report: Report,
 ) -> Missing {
-    attendance.missing(|node| {
+    participants.missing(|node| {
         reports
             .get(&node)
             .is_some_and(|theirs| report.is_in(theirs, defined))
@@ -226,10 +226,10 @@ peer_request! {
 
 /// Returns the reports of the other members that answer. One that is skipped is not asked, since each
 /// step would wait for its timeout.
-async fn ask_others(base: &Base, attendance: &Attendance) -> BTreeMap<NodeId, Creations> {
+async fn ask_others(base: &Base, participants: &Participants) -> BTreeMap<NodeId, Creations> {
     let others = reachable(base)
         .into_iter()
-        .filter(|node| *node != base.me && !attendance.skips(*node));
+        .filter(|node| *node != base.me && !participants.skips(*node));
     let slow = Duration::from_millis(base.config.slow_ms);
 
     let ask = |node| async move {

@@ -13,10 +13,10 @@ use dynamokv_storage::Keyspace;
 use tokio::time::Instant;
 
 use super::Metadata;
-use super::attendance::Attendance;
 use super::commands;
 use super::error::CommandError;
 use super::names::Name;
+use super::participants::Participants;
 use super::rules::Change;
 use crate::base::Base;
 use crate::base::keyspaces::Keyspaces;
@@ -70,7 +70,7 @@ pub(crate) fn is_foreign(keyspaces: &Keyspaces, metadata: &Metadata, keyspace: &
 /// Returns the members that are down, if no keyspace can be created without them.
 pub(crate) fn blocked_by(base: &Base) -> Vec<NodeId> {
     let live = reachable(base);
-    let missing = Attendance::now(base).missing(|node| live.contains(&node));
+    let missing = Participants::now(base).missing(|node| live.contains(&node));
     missing.awaited
 }
 

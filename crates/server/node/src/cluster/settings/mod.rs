@@ -12,7 +12,6 @@
 //!
 //! The data of an earlier release may have no catalog yet. The [`migration`] makes it.
 
-pub(crate) mod attendance;
 pub(crate) mod backups;
 pub(crate) mod commands;
 pub(crate) mod definitions;
@@ -27,6 +26,7 @@ pub(crate) mod keyspace_entry;
 pub(crate) mod majority_loss;
 pub(crate) mod names;
 pub(crate) mod origin;
+pub(crate) mod participants;
 pub(crate) mod predecessor;
 mod restores;
 pub(crate) mod rules;
@@ -43,9 +43,9 @@ use dynamokv_ring::NodeId;
 use parking_lot::Mutex;
 use prost::Message;
 
-use self::attendance::Attendance;
 use self::features::Rollout;
 use self::in_force::InForce;
+use self::participants::Participants;
 use crate::Error;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, saved_state};
@@ -157,12 +157,12 @@ impl Metadata {
 
         // The next step may skip a member that has gone down since the last one.
         let is_done = |node| !awaited.contains(&node);
-        Attendance::now(base).missing(is_done).awaited
+        Participants::now(base).missing(is_done).awaited
     }
 
     /// Returns whether the other members may have keyspaces that this node lacks. O(members).
     pub(crate) fn may_be_outdated(&self, base: &Base) -> bool {
-        self.was_cut_off.load(Ordering::Acquire) || attendance::is_cut_off(base)
+        self.was_cut_off.load(Ordering::Acquire) || participants::is_cut_off(base)
     }
 
     /// Fetches the catalog of all members that can be reached. Returns whether this node then has
@@ -213,7 +213,7 @@ impl Metadata {
 
     /// Notes that this node is cut off, and fetches the catalog when that has ended.
     async fn follow_isolation(&self, base: &Base) {
-        if attendance::is_cut_off(base) {
+        if participants::is_cut_off(base) {
             self.was_cut_off.store(true, Ordering::Release);
         } else if self.was_cut_off.load(Ordering::Acquire) {
             self.fetch_catalog(base).await;

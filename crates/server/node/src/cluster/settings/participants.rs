@@ -16,7 +16,7 @@ use crate::base::Base;
 use crate::cluster::catalog::reachable;
 
 /// The members as this node sees them at one moment.
-pub(crate) struct Attendance {
+pub(crate) struct Participants {
     /// The members of both rings, and the live nodes that have left but may still deliver keys.
     members: BTreeSet<NodeId>,
     /// The nodes that are not away: neither down, nor failing their probes.
@@ -34,7 +34,7 @@ pub(crate) struct Missing {
     pub(crate) skips_any: bool,
 }
 
-impl Attendance {
+impl Participants {
     /// O(members).
     pub(crate) fn now(base: &Base) -> Self {
         let mut present = reachable(base);
