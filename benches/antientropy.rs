@@ -1,5 +1,5 @@
-//! Hash trees: what a change costs, and what a comparison, beside a Merkle search tree, which keeps the keys too and needs no
-//! fixed places.
+//! Merkle trees: what a change costs, and what a comparison, beside a Merkle search tree, which
+//! keeps the keys too and needs no fixed places.
 //!
 //! `cargo bench --bench antientropy`
 #![allow(missing_docs, clippy::unwrap_used)]

@@ -310,7 +310,7 @@ fn stores() -> [(&'static str, Opened); 3] {
     ]
 }
 
-/// Tells hash trees of each change, as a node does.
+/// Tells Merkle trees of each change, as a node does.
 struct Trees(HashTrees);
 
 impl Observer for Trees {
@@ -325,7 +325,8 @@ impl Observer for Trees {
     }
 }
 
-/// Puts with and without hash trees, a hundred of each in turn, so that compactions and neighbours meet both alike.
+/// Puts with and without Merkle trees, a hundred of each in turn, so that compactions and
+/// neighbours meet both alike.
 fn hash_trees(c: &mut Criterion) {
     const IN_TURN: usize = 100;
     for (size, count) in SIZES {

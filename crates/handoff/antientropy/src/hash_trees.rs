@@ -9,8 +9,8 @@ use crate::Prefix;
 use crate::bucket::{BUCKET_BITS, BUCKETS, Bucket, bucket_of, leaf_bits_for};
 use crate::lock::Mutex;
 
-/// Hash trees over everything a node stores: one for each range of tokens that a [`Prefix`] names,
-/// such as a partition.
+/// Merkle trees over everything a node stores: one for each range of tokens that a [`Prefix`]
+/// names, such as a partition.
 ///
 /// A leaf is the XOR of the hashes of the keys with its tokens. The hash of a subtree is the XOR of
 /// its leaves. So trees of different depths can be compared, and an empty range has the hash 0.

@@ -97,7 +97,7 @@ impl Repair {
         }
     }
 
-    /// The hash trees over all keys of the store.
+    /// The Merkle trees over all keys of the store.
     #[doc(hidden)]
     pub fn trees(&self) -> &HashTrees {
         &self.trees

@@ -9,8 +9,8 @@ use crate::objects::value::{State, encode_state};
 ///
 /// XXH3-128 of `[length of the keyspace, 1 byte][keyspace][length of the key, 4 bytes
 /// big-endian][key][canonical state]`, with the keyspace and the key of the object's
-/// [name](ObjectKey::name). The node's own position is not included. Hash trees combine these hashes
-/// by XOR.
+/// [name](ObjectKey::name). The node's own position is not included. Merkle trees combine these
+/// hashes by XOR.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct StateHash(pub u128);

@@ -1,4 +1,4 @@
-//! Rings, clocks and hash trees without the standard library.
+//! Rings, clocks and Merkle trees without the standard library.
 #![no_std]
 
 use core::panic::PanicInfo;

@@ -1,4 +1,4 @@
-//! Hash trees, and the exchanges that compare them.
+//! Merkle trees, and the exchanges that compare them.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod exchange;

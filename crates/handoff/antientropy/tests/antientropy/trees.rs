@@ -1,4 +1,4 @@
-//! Compares the hash trees with a plain map.
+//! Compares the Merkle trees with a plain map.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ fn prefix() -> impl Strategy<Value = Prefix> {
     (token(), 0..=Prefix::LENGTH_MAX).prop_map(|(token, length)| Prefix::of(token, length))
 }
 
-/// A change of a store and of its hash trees, or a rebuild.
+/// A change of a store and of its Merkle trees, or a rebuild.
 #[derive(Debug, Clone)]
 enum Op {
     Set(Token, u128),

@@ -1,8 +1,8 @@
 //! Compares the items of a partition key with those of a peer.
 //!
-//! All of them have one token, which is the finest that hash trees and lists of hashes distinguish.
-//! There may be too many for one message, so they are compared page by page, in the order of their
-//! sort keys.
+//! All of them have one token, which is the finest that Merkle trees and lists of hashes
+//! distinguish. There may be too many for one message, so they are compared page by page, in the
+//! order of their sort keys.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! Anti-entropy: owners of a partition compare their replicas by hash trees and repair the
+//! Anti-entropy: owners of a partition compare their replicas by Merkle trees and repair the
 //! differences. Replicas converge this way even if no client reads.
 //!
 //! Once an interval, [`run`] makes a [`comparison`] with every live [`peer`]; of two owners, one

@@ -1,5 +1,5 @@
-//! Repairs partitions that differ. The hash trees narrow the difference to ranges; then both sides
-//! compare lists of hashes, page by page, and send each other what is missing.
+//! Repairs partitions that differ. The Merkle trees narrow the difference to ranges; then both
+//! sides compare lists of hashes, page by page, and send each other what is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -43,7 +43,7 @@ pub(super) async fn repair_partitions(
         .map(|(_, prefix)| repair.trees.hash_of(*prefix));
     let hashes_before = Vec::from_iter(hashes_before);
 
-    // Descend the hash trees to the ranges that differ.
+    // Descend the Merkle trees to the ranges that differ.
     let prefixes = partitions.iter().map(|(_, prefix)| *prefix);
     let mut descent = TreeDiff::new(&repair.trees, prefixes);
     while let Some(asked) = descent.ask(&repair.trees) {

@@ -1,4 +1,4 @@
-//! Keeps the hash trees in step with the store. They are updated by each write, saved at a clean
+//! Keeps the Merkle trees in step with the store. They are updated by each write, saved at a clean
 //! stop, and otherwise rebuilt from disk while the node serves.
 //!
 //! The trees are `dynamokv_antientropy::HashTrees`.

@@ -1,7 +1,8 @@
 //! Reads all objects and registers again and again, to find those that the disk has damaged.
 //!
-//! The scrub only reports them. A damaged object leaves its hash tree, so that anti-entropy repairs
-//! it. A damaged register changes the digest of its partition, so that the register sweep does.
+//! The scrub only reports them. A damaged object leaves its Merkle tree, so that anti-entropy
+//! repairs it. A damaged register changes the digest of its partition, so that the register sweep
+//! does.
 //!
 //! A pass begins slowly, so that an idle node with little data does next to nothing. It hurries
 //! once it has taken [`SLOW_FOR`], so that no amount of data stays unread for much longer than it

@@ -1,5 +1,5 @@
-//! The hash trees of a real store match it, whatever is written during a rebuild, and across stops
-//! and crashes.
+//! The Merkle trees of a real store match it, whatever is written during a rebuild, and across
+//! stops and crashes.
 
 use std::sync::Arc;
 

@@ -6,5 +6,5 @@ pub(crate) mod expiry; // hides and deletes expired values
 pub(crate) mod host; // what anti-entropy and hint delivery need of the node
 pub(crate) mod refill; // when a node that may lack writes counts in reads again
 
-pub(crate) mod observers; // passes changes of the store to hash trees, quotas and the agenda
+pub(crate) mod observers; // passes changes of the store to Merkle trees, quotas and the agenda
 pub(crate) mod tombstone_gc; // deletes tombstones once no old value can come back

@@ -1,6 +1,6 @@
 //! Records of registers: the keys of linearizable keyspaces.
 //!
-//! They are in the family `objects`, behind all objects, so that no hash tree, hint or transfer
+//! They are in the family `objects`, behind all objects, so that no Merkle tree, hint or transfer
 //! meets them. Their content and their order are those of the caller. A write takes the lock of
 //! its key only against a [preload](super::preload). Large records are [spliced](super::spliced).
 
