@@ -174,7 +174,7 @@ pub(super) fn assemble(
         replica,
         pauses,
         self_test: Default::default(),
-        witnesses: Default::default(),
+        type_samples: Default::default(),
         key_locks: Default::default(),
         open_batches: Default::default(),
         key_sums: Default::default(),

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::crdt::additions::OpenBatches;
 use super::crdt::locks::KeyLocks;
-use super::crdt::witnesses::Witnesses;
+use super::crdt::type_samples::TypeSamples;
 use super::items;
 use super::keys::count::SumCache;
 use super::time_left::TimeLeft;
@@ -30,7 +30,7 @@ pub(crate) struct DataPath {
     pub(crate) replica: Arc<Replica<ViewPublisher, Hints>>,
     pub(crate) pauses: Arc<PauseDetector>,
     pub(crate) self_test: SelfTest,
-    pub(crate) witnesses: Witnesses,
+    pub(crate) type_samples: TypeSamples,
     pub(crate) key_locks: KeyLocks,
     pub(crate) open_batches: OpenBatches,
     pub(crate) key_sums: SumCache,

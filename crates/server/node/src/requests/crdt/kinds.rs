@@ -107,8 +107,8 @@ impl CrdtRequest<'_> {
     /// Returns whether this node knows of no element of the type, so that the check will probably
     /// need a survey.
     pub(super) async fn may_be_new(&mut self, kind: Kind) -> bool {
-        let witnesses = &self.core.witnesses;
-        if self.has_checked_kind || witnesses.sort_key(&self.key).is_some() {
+        let type_samples = &self.core.type_samples;
+        if self.has_checked_kind || type_samples.sort_key(&self.key).is_some() {
             return false;
         }
 
@@ -116,12 +116,12 @@ impl CrdtRequest<'_> {
         if kind == Kind::Counter
             && let Ok(counter) = self.key_of(kind, &Bytes::new())
         {
-            witnesses.remember(&counter, &State::new());
+            type_samples.remember(&counter, &State::new());
         }
         is_unknown
     }
 
-    /// Returns an element of the type in this node's copy, and makes it the witness.
+    /// Returns an element of the type in this node's copy, and makes it the type sample.
     async fn own_element(&mut self, kind: Kind) -> Option<ObjectKey> {
         if !std::mem::replace(&mut self.evidence.has_searched_own_copy, true) {
             let core = self.core;
@@ -129,7 +129,7 @@ impl CrdtRequest<'_> {
             let timeout = core.timeout(&self.options);
             let own = core.find_own_item(&self.key, &range, timeout).await??;
 
-            core.witnesses.remember(&own.key, &own.state);
+            core.type_samples.remember(&own.key, &own.state);
             self.evidence.own_element = Some(own.key);
         }
         self.evidence.own_element.clone()
@@ -150,7 +150,7 @@ impl CrdtRequest<'_> {
             options,
         };
         let read = self.core.coordinator.read(request, Degrade::Always).await;
-        read.is_ok_and(|reply| self.hear_witness(&key, reply.state))
+        read.is_ok_and(|reply| self.hear_type_sample(&key, reply.state))
     }
 
     /// Surveys the key in the round trip of the read before a write.
@@ -181,23 +181,24 @@ impl CrdtRequest<'_> {
         self.refusal(ErrorKind::Precondition, Reason::WrongType, message)
     }
 
-    /// Returns the [witness](super::witnesses) that a read should take along.
-    pub(super) fn witness(&self, kind: Kind, purpose: Purpose) -> Option<ObjectKey> {
-        // A field that is read or removed usually exists, which proves the type without a witness.
+    /// Returns the [type sample](super::type_samples) that a read should take along.
+    pub(super) fn type_sample(&self, kind: Kind, purpose: Purpose) -> Option<ObjectKey> {
+        // A field that is read or removed usually exists, which proves the type without a type
+        // sample.
         let is_needed = kind == Kind::Set || (kind == Kind::Map && purpose == Purpose::Write);
         if !is_needed || self.has_checked_kind {
             return None;
         }
 
-        let (_, name) = element_of(&self.core.witnesses.sort_key(&self.key)?)?;
+        let (_, name) = element_of(&self.core.type_samples.sort_key(&self.key)?)?;
         self.key_of(kind, &name).ok()
     }
 
-    /// Returns whether the witness exists, which proves the type.
-    pub(super) fn hear_witness(&self, witness: &ObjectKey, state: State) -> bool {
+    /// Returns whether the type sample exists, which proves the type.
+    pub(super) fn hear_type_sample(&self, type_sample: &ObjectKey, state: State) -> bool {
         let state = expiry::visible_after_write(&self.core.clock, state);
         let state = self.lifetime.current.hide(state).unwrap_or_default();
-        self.core.witnesses.remember(witness, &state);
+        self.core.type_samples.remember(type_sample, &state);
         lives_until(&state) > 0
     }
 
@@ -245,7 +246,7 @@ impl CrdtRequest<'_> {
 
     fn note_kinds(&mut self, found: &Search) -> Vec<Kind> {
         if let Some((element, state)) = &found.example {
-            self.core.witnesses.remember(element, state);
+            self.core.type_samples.remember(element, state);
         }
         self.response.degraded |= found.is_degraded;
         self.lifetime.is_vacant = found.types.is_empty() && !found.is_degraded;

@@ -16,7 +16,7 @@ pub(crate) mod size;
 mod string;
 pub(super) mod string_reads;
 pub(crate) mod sweep;
-pub(super) mod witnesses;
+pub(super) mod type_samples;
 mod write;
 
 use std::sync::Arc;

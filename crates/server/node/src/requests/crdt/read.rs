@@ -268,12 +268,12 @@ impl CrdtRequest<'_> {
             false => Degrade::IfInformed,
         };
 
-        // This may find the witness, so it comes first.
+        // This may find the type sample, so it comes first.
         let may_be_new = purpose == Purpose::Write && self.may_be_new(kind).await;
-        let witness = self
-            .witness(kind, purpose)
+        let type_sample = self
+            .type_sample(kind, purpose)
             .filter(|key| !keys.contains(key));
-        let wanted = keys.iter().chain(&witness).chain(&lifetime).cloned();
+        let wanted = keys.iter().chain(&type_sample).chain(&lifetime).cloned();
         let reads = Vec::from_iter(wanted.map(|key| GetRequest { key, options }));
         let replies = core.coordinator.read_all(reads.into_iter(), degrade);
         let mut replies: Vec<_> = match may_be_new {
@@ -287,10 +287,10 @@ impl CrdtRequest<'_> {
         {
             self.hear_lifetime(reply, purpose).await?;
         }
-        if let Some(witness) = witness
+        if let Some(type_sample) = type_sample
             && let Some((_, Ok(reply))) = replies.pop()
         {
-            self.has_checked_kind |= self.hear_witness(&witness, reply.state);
+            self.has_checked_kind |= self.hear_type_sample(&type_sample, reply.state);
         }
 
         let mut seen = Vec::with_capacity(keys.len());

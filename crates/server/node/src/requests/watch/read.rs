@@ -181,7 +181,8 @@ pub(super) async fn audit(
     let view = core.cluster.view();
     let owners = view.read_ring().owners(key.token());
 
-    // A linearizable read needs no witnesses. Its token is from another keyspace of the same name.
+    // A linearizable read needs no type samples. Its token is from another keyspace of the same
+    // name.
     let mut elsewhere = Elsewhere::No;
     if !core.keyspaces.get(key.keyspace()).linearizable {
         let live = owners

@@ -31,8 +31,8 @@ pub(super) fn add_to(server: ServerBuilder, service: Arc<Services>) -> ServerBui
     // Each replica accepts siblings up to the limit, so their join may have several times as much.
     let limit = service.core.config.server().client_message_bytes_max() + 4 * Part::BYTES_MAX;
 
-    let witness = Arc::clone(&service);
-    let orders = Orders::new(Arc::new(move |by, text| witness.order_ended(by, text)));
+    let audit_hook = Arc::clone(&service);
+    let orders = Orders::new(Arc::new(move |by, text| audit_hook.order_ended(by, text)));
     let handler = Arc::new(Handler { service, orders });
     let handler = || Arc::clone(&handler);
 

@@ -42,17 +42,17 @@ pub(super) trait AdminOrder: Send + 'static {
 /// The orders in progress. They outlive the calls that gave them, and end with the server.
 pub(super) struct Orders {
     running: Mutex<JoinSet<()>>,
-    witness: Witness,
+    audit_hook: AuditHook,
 }
 
 /// Learns who gave an order that has ended, and what it was.
-pub(super) type Witness = Arc<dyn Fn(&str, String) + Send + Sync>;
+pub(super) type AuditHook = Arc<dyn Fn(&str, String) + Send + Sync>;
 
 impl Orders {
-    pub(super) fn new(witness: Witness) -> Self {
+    pub(super) fn new(audit_hook: AuditHook) -> Self {
         Self {
             running: Mutex::default(),
-            witness,
+            audit_hook,
         }
     }
 
@@ -74,7 +74,7 @@ impl Orders {
             method: format!("/{}/{}", O::SERVICE, O::METHOD),
             changes: order.changes(),
             outcome: UNKNOWN.to_owned(),
-            witness: None,
+            audit_hook: None,
         };
         if let Some(identity) = access.identity().filter(|of| !of.has(Role::Operate))
             && let Some(part) = order.beyond_maintenance()
@@ -94,9 +94,9 @@ impl Orders {
             return Err(AdminError::Precondition(record.outcome.clone()).into());
         }
         // Only now: refused callers must not push the events out.
-        record.witness = order
+        record.audit_hook = order
             .event()
-            .map(|event| (Arc::clone(&self.witness), event));
+            .map(|event| (Arc::clone(&self.audit_hook), event));
         let (answer, answered) = oneshot::channel();
         let work = access.scope(serve(order));
         let work = async move {
@@ -131,7 +131,7 @@ struct Record {
     changes: Vec<(String, String)>,
     outcome: String,
     /// The witness, and the event to tell it.
-    witness: Option<(Witness, String)>,
+    audit_hook: Option<(AuditHook, String)>,
 }
 
 impl Record {
@@ -160,7 +160,7 @@ impl Drop for Record {
         let request = self.request.as_ref().map(RequestId::as_str);
         let caller = &self.caller;
         let identity = self.identity.as_deref();
-        if let Some((tell, event)) = &self.witness {
+        if let Some((tell, event)) = &self.audit_hook {
             let address = caller.address().map(|address| address.ip().to_string());
             let by = identity.or(address.as_deref()).unwrap_or("-");
             let failed = if self.outcome == DONE {

@@ -1,8 +1,9 @@
 //! Remembers one element of each set or map that this node has lately used.
 //!
-//! A read of other elements takes that *witness* along, in the same messages. If it still exists,
-//! the key has its type, and no range must be read to check that. An outdated witness is not found,
-//! and proves nothing. A counter is its own witness, which only says that the key is not new.
+//! A read of other elements takes that *type sample* along, in the same messages. If it still
+//! exists, the key has its type, and no range must be read to check that. An outdated type sample
+//! is not found, and proves nothing. A counter is its own type sample, which only says that the key
+//! is not new.
 
 use std::collections::BTreeMap;
 
@@ -14,26 +15,26 @@ use parking_lot::Mutex;
 /// Keys share this many slots, by their tokens.
 const SLOTS: u64 = 16_384;
 
-/// Limit of the sort key and values of a witness, which must be cheap to keep and to read.
+/// Limit of the sort key and values of a type sample, which must be cheap to keep and to read.
 const BYTES_MAX: usize = 1_024;
 
-struct Witness {
+struct TypeSample {
     token: Token,
     sort: Bytes,
 }
 
-/// The witness in each slot.
+/// The type sample in each slot.
 #[derive(Default)]
-pub(crate) struct Witnesses(Mutex<BTreeMap<u64, Witness>>);
+pub(crate) struct TypeSamples(Mutex<BTreeMap<u64, TypeSample>>);
 
-impl Witnesses {
+impl TypeSamples {
     pub(super) fn sort_key(&self, key: &ObjectKey) -> Option<Bytes> {
         let slots = self.0.lock();
-        let witness = slots.get(&slot(key))?;
-        (witness.token == key.token()).then(|| witness.sort.clone())
+        let type_sample = slots.get(&slot(key))?;
+        (type_sample.token == key.token()).then(|| type_sample.sort.clone())
     }
 
-    /// Makes an element the witness of its key. If it is too large, the key has none.
+    /// Makes an element the type sample of its key. If it is too large, the key has none.
     pub(super) fn remember(&self, element: &ObjectKey, state: &State) {
         let bodies = state.values().filter_map(|(_, value)| value.body.as_ref());
         let bytes: usize = bodies.chain(element.sort()).map(Bytes::len).sum();
@@ -44,7 +45,7 @@ impl Witnesses {
                 // The copy releases the message that the sort key came in.
                 let sort = Bytes::copy_from_slice(sort);
                 let token = element.token();
-                slots.insert(slot(element), Witness { token, sort })
+                slots.insert(slot(element), TypeSample { token, sort })
             }
             None => slots.remove(&slot(element)),
         };
