@@ -67,7 +67,7 @@ pub(super) fn assemble(
         keyspaces,
         trees,
         quotas,
-        agenda,
+        due_queue,
         subscribers,
     } = observers;
     crate::local::blocking::hook_storage();
@@ -140,7 +140,7 @@ pub(super) fn assemble(
         base: base(),
         hints: hints(),
         pauses: Arc::clone(&pauses),
-        agenda,
+        due_queue,
         delays: Arc::default(),
     };
 

@@ -22,7 +22,7 @@ use crate::membership::bootstrap::{Bootstrap, bootstrap_cluster};
 use crate::membership::inheritance;
 use crate::membership::seeds::Resolver;
 use crate::recovery::{rejoin, unknown_loss};
-use crate::repair::agenda::Agenda;
+use crate::repair::due_queue::DueQueue;
 use crate::repair::observers::Observers;
 use crate::repair::tombstone_gc;
 use crate::{Error, NodeConfig};
@@ -68,8 +68,9 @@ pub(crate) fn open_store(
     if unknown_loss::needs_refill(around.engine.as_ref()) {
         saved_state::save_refill_after_loss(around.engine.as_ref())?;
     }
-    let agenda = Agenda::new(tombstone_gc::ripe_after(config)).within(config.table_bytes_max());
-    let observers = Observers::new(Trees::default(), agenda);
+    let due_queue =
+        DueQueue::new(tombstone_gc::ripe_after(config)).within(config.table_bytes_max());
+    let observers = Observers::new(Trees::default(), due_queue);
     let store = ObjectStore::open_observed(Arc::clone(&around.engine), options, observers.clone())?;
     if !load_trees(&observers.trees.0, &store) {
         tracing::debug!("Merkle trees must be rebuilt");

@@ -9,24 +9,24 @@ use dynamokv_storage::{Change, ObjectKey, Observer, StateHash, Usage};
 use crate::base::keyspaces::Keyspaces;
 use crate::base::subscribers::Subscribers;
 use crate::cluster::quotas::Quotas;
-use crate::repair::agenda::Agenda;
+use crate::repair::due_queue::DueQueue;
 
 #[derive(Clone)]
 pub(crate) struct Observers {
     pub(crate) trees: Trees,
     pub(crate) keyspaces: Arc<Keyspaces>,
     pub(crate) quotas: Arc<Quotas>,
-    pub(crate) agenda: Arc<Agenda>,
+    pub(crate) due_queue: Arc<DueQueue>,
     pub(crate) subscribers: Arc<Subscribers>,
 }
 
 impl Observers {
-    pub(crate) fn new(trees: Trees, agenda: Agenda) -> Self {
+    pub(crate) fn new(trees: Trees, due_queue: DueQueue) -> Self {
         Self {
             trees,
             keyspaces: Arc::default(),
             quotas: Arc::default(),
-            agenda: Arc::new(agenda),
+            due_queue: Arc::new(due_queue),
             subscribers: Arc::default(),
         }
     }
@@ -58,6 +58,6 @@ impl Observer for Observers {
     }
 
     fn deleted(&self, key: &ObjectKey, hash: StateHash) {
-        self.agenda.offer(key, hash);
+        self.due_queue.offer(key, hash);
     }
 }

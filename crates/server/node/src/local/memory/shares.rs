@@ -89,7 +89,7 @@ impl NodeConfig {
         affordable.clamp(2, (2 * worker_threads).clamp(4, 16))
     }
 
-    /// Most bytes for each of the idempotency cache and the agenda of tombstones.
+    /// Most bytes for each of the idempotency cache and the due queue of tombstones.
     pub(crate) fn table_bytes_max(&self) -> usize {
         let limit_mib = self.memory_limit_mib.filter(|mib| *mib > 0);
         limit_mib.map_or(usize::MAX, |mib| mib.saturating_mul(MIB) / 20)

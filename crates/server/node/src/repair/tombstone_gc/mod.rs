@@ -12,12 +12,12 @@
 //!    collector last, so that it can try again after a failure.
 //!
 //! [`schedule`] decides which step is next, and shortens the way for values that expire. The
-//! [`Agenda`] is a queue in memory of the tombstones that are due soon; writes and [`search`] fill
-//! it. [`answer`] is the side of the members that are asked.
+//! [`DueQueue`] is a queue in memory of the tombstones that are due soon; writes and [`search`]
+//! fill it. [`answer`] is the side of the members that are asked.
 //!
 //! While a member is absent or a membership change is open, only [`obsolete`] tombstones go, by step
 //! 4 among the live members. Fallbacks then delete their copies and hints too. Other tombstones
-//! leave the agenda until the [`Presence`] changes.
+//! leave the due queue until the [`Presence`] changes.
 //!
 //! Invariant: a tombstone that is not obsolete is deleted only after every member has agreed,
 //! durably, under one ring and with no membership change open. `docs/internals/deletes.md` shows for each
@@ -53,13 +53,13 @@ use crate::NodeConfig;
 use crate::base::workers::{Ended, Worker};
 use crate::base::{Base, deref_to_base};
 use crate::local::words::counted;
-use crate::repair::agenda::Agenda;
+use crate::repair::due_queue::DueQueue;
 
 /// Greatest number of tombstones in one message.
 const PAGE_ITEMS: usize = 256;
 /// Greatest size of their keys together.
 const PAGE_BYTES: usize = 1 << 20;
-/// Longest time between two looks at the agenda.
+/// Longest time between two looks at the due queue.
 const EVERY: Duration = Duration::from_secs(1);
 /// Longest pause after a member has not answered.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
@@ -74,7 +74,7 @@ pub(crate) struct TombstoneGc {
     pub(crate) base: Arc<Base>,
     pub(crate) hints: Arc<Hints>,
     pub(crate) pauses: Arc<PauseDetector>,
-    pub(crate) agenda: Arc<Agenda>,
+    pub(crate) due_queue: Arc<DueQueue>,
     pub(crate) delays: Arc<Delays>,
 }
 deref_to_base!(TombstoneGc);
@@ -177,7 +177,7 @@ struct Collector<'a> {
     /// The view of the present step.
     view: Arc<View>,
     presence: Presence,
-    /// Whether a tombstone has left the agenda since the presence was last complete.
+    /// Whether a tombstone has left the due queue since the presence was last complete.
     awaits_members: bool,
     period_ends: Instant,
     deleted: usize,
@@ -228,7 +228,7 @@ impl Collector<'_> {
             return Ok(is_counting.then_some(Duration::ZERO));
         };
 
-        // Fill the agenda, and advance the tombstones that are due.
+        // Fill the due queue, and advance the tombstones that are due.
         let has_searched = search.step(gc, &self.view, &schedule, self.worker);
         let due = self.take_due(&schedule);
         let confirmed = self.confirm(&due.confirmation, &schedule).await;
@@ -239,7 +239,7 @@ impl Collector<'_> {
         let done: BTreeSet<_> = confirmed.iter().chain(&removed).flatten().collect();
         let asked = due.confirmation.iter().chain(&due.removal);
         for (key, hash) in asked.filter(|(_, hash)| !done.contains(hash)) {
-            gc.agenda.put_back(key, *hash, self.period_ends);
+            gc.due_queue.put_back(key, *hash, self.period_ends);
         }
 
         confirmed.and(removed)?;
@@ -248,7 +248,7 @@ impl Collector<'_> {
             .or((has_searched || is_counting).then_some(Duration::ZERO)))
     }
 
-    /// Takes a page of due tombstones from the agenda, and sorts them by their next step. Drops
+    /// Takes a page of due tombstones from the due queue, and sorts them by their next step. Drops
     /// those whose key was written since, that another node collects, or that wait for members.
     fn take_due(&mut self, schedule: &Schedule<'_>) -> Due {
         let gc = self.gc;
@@ -256,7 +256,7 @@ impl Collector<'_> {
         let mut due = Due::default();
         let mut bytes = 0;
 
-        for (key, hash, at) in std::iter::from_fn(|| gc.agenda.take_due(now)).take(PAGE_ITEMS) {
+        for (key, hash, at) in std::iter::from_fn(|| gc.due_queue.take_due(now)).take(PAGE_ITEMS) {
             due.overdue.get_or_insert(now - at);
             if !is_collector(&self.view, key.token()) {
                 continue;
@@ -289,11 +289,11 @@ impl Collector<'_> {
         due
     }
 
-    /// Puts a tombstone back on the agenda, due after `left`. If that is after the next search of
-    /// the index, the tombstone takes no memory: a search finds it again.
+    /// Puts a tombstone back on the due queue, due after `left`. If that is after the next search
+    /// of the index, the tombstone takes no memory: a search finds it again.
     fn wait(&self, key: &ObjectKey, hash: StateHash, left: Duration, schedule: &Schedule<'_>) {
         if left <= schedule.horizon() {
-            self.gc.agenda.put_back(key, hash, Instant::now() + left);
+            self.gc.due_queue.put_back(key, hash, Instant::now() + left);
         }
     }
 

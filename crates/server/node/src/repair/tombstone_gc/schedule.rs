@@ -47,7 +47,7 @@ pub(super) struct Schedule<'a> {
 }
 
 impl Schedule<'_> {
-    /// The time between two searches of the index. What is due later need not be on the agenda.
+    /// The time between two searches of the index. What is due later need not be on the due queue.
     pub(super) fn horizon(&self) -> Duration {
         HORIZON_MAX.min(self.config.tombstone_grace() / 4)
     }

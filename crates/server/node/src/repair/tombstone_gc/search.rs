@@ -1,9 +1,10 @@
-//! Searches the index for tombstones that the agenda lacks: those from before a start or a change
-//! of the live members, those that were not due for a long time, and those for which it had no room.
+//! Searches the index for tombstones that the due queue lacks: those from before a start or a
+//! change of the live members, those that were not due for a long time, and those for which it had
+//! no room.
 //!
 //! A pass goes through the partitions that this node collects, a page at a time, and adds the
-//! tombstones that are due before the next pass. So the agenda may forget any tombstone: that delays
-//! its collection, but never prevents it.
+//! tombstones that are due before the next pass. So the due queue may forget any tombstone: that
+//! delays its collection, but never prevents it.
 
 use std::time::Duration;
 
@@ -75,7 +76,7 @@ impl Search {
         if self.is_requested {
             pause = pause.min(Duration::from_millis(gc.config.tombstone_interval_ms));
         }
-        let is_due = |at: Instant| at.elapsed() >= pause || gc.agenda.take_missed();
+        let is_due = |at: Instant| at.elapsed() >= pause || gc.due_queue.take_missed();
         if last_pass.is_none_or(|pass| self.next.is_none() && is_due(pass.at)) {
             self.is_requested = false;
             self.last_pass = Some(PassStart {
@@ -87,7 +88,7 @@ impl Search {
         let Some(Position {
             partition: first,
             mut after,
-        }) = self.next.take_if(|_| gc.agenda.has_room())
+        }) = self.next.take_if(|_| gc.due_queue.has_room())
         else {
             return false;
         };
@@ -120,7 +121,7 @@ impl Search {
 
             added += found.len();
             for tombstone in found {
-                gc.agenda.add(&tombstone.key, tombstone.hash);
+                gc.due_queue.add(&tombstone.key, tombstone.hash);
             }
             if next.is_some() {
                 self.next = Some(Position {

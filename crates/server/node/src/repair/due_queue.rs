@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 256 << 20;
 /// Memory of an entry without its key.
 const ENTRY_BYTES: usize = 128;
 
-pub(crate) struct Agenda {
+pub(crate) struct DueQueue {
     /// Time from a tombstone's arrival until the first look.
     ripe_after: Duration,
     bytes_max: usize,
@@ -41,7 +41,7 @@ impl Entries {
     }
 }
 
-impl Agenda {
+impl DueQueue {
     pub(crate) fn new(ripe_after: Duration) -> Self {
         Self {
             ripe_after,
@@ -105,28 +105,32 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_tombstone_is_due_once_when_it_has_been_known_for_long_enough() {
-        let agenda = Agenda::new(MINUTE);
+        let due_queue = DueQueue::new(MINUTE);
         let key = ObjectKey::new("a", "k").unwrap();
-        let due = || agenda.take_due(Instant::now()).map(|(_, hash, _)| hash.0);
-        agenda.offer(&key, StateHash(2));
+        let due = || {
+            due_queue
+                .take_due(Instant::now())
+                .map(|(_, hash, _)| hash.0)
+        };
+        due_queue.offer(&key, StateHash(2));
         tokio::time::advance(MINUTE / 2).await;
-        agenda.add(&key, StateHash(2));
-        agenda.offer(&key, StateHash(1));
+        due_queue.add(&key, StateHash(2));
+        due_queue.offer(&key, StateHash(1));
         assert_eq!(due(), None);
         tokio::time::advance(MINUTE / 2).await;
         assert_eq!([due(), due()], [Some(2), None]);
         tokio::time::advance(MINUTE).await;
         assert_eq!([due(), due()], [Some(1), None]);
-        assert_eq!(agenda.entries.lock().bytes, 0);
+        assert_eq!(due_queue.entries.lock().bytes, 0);
     }
 
     #[test]
-    fn a_full_agenda_says_that_it_has_missed_a_tombstone() {
-        let agenda = Agenda::new(Duration::ZERO);
+    fn a_full_due_queue_says_that_it_has_missed_a_tombstone() {
+        let due_queue = DueQueue::new(Duration::ZERO);
         let key = ObjectKey::new("a", "k").unwrap();
-        agenda.entries.lock().bytes = BYTES_MAX;
-        agenda.offer(&key, StateHash(1));
-        assert!(!agenda.has_room() && agenda.take_due(Instant::now()).is_none());
-        assert!(agenda.take_missed() && !agenda.take_missed());
+        due_queue.entries.lock().bytes = BYTES_MAX;
+        due_queue.offer(&key, StateHash(1));
+        assert!(!due_queue.has_room() && due_queue.take_due(Instant::now()).is_none());
+        assert!(due_queue.take_missed() && !due_queue.take_missed());
     }
 }
