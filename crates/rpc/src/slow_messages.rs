@@ -1,8 +1,9 @@
 //! Notices the gRPC messages that arrive slowly, as large ones do on a thin link.
 //!
 //! A caller sees for itself that a response moves. It cannot see its request move, since buffers
-//! on the way take megabytes at once. So a server that receives a slow message sends *pulses*:
-//! empty responses on the replication streams of that connection. Earlier releases ignore them.
+//! on the way take megabytes at once. So a server that receives a slow message sends *progress
+//! reports*: empty responses on the replication streams of that connection. Earlier releases ignore
+//! them.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -284,7 +284,8 @@ impl Peers {
             ));
         }
         let channel = self.shared.pool.channel(address, traffic)?;
-        let needs_pulses = traffic == Traffic::Bulk && message.encoded_len() >= LARGE_BYTES;
+        let needs_progress_reports =
+            traffic == Traffic::Bulk && message.encoded_len() >= LARGE_BYTES;
         let envelope = self.shared.book.envelope(to);
         let mut request = Request::new(message);
         request.set_timeout(timeout);
@@ -293,16 +294,17 @@ impl Peers {
             envelope.write(request.metadata_mut());
         }
 
-        // The other connection has its replication stream for the pulses.
-        let pulses = needs_pulses.then(|| {
+        // The other connection has its replication stream for the progress reports.
+        let progress_reports = needs_progress_reports.then(|| {
             let client = self.shared.pool.client(channel.clone());
             Box::pin(stream::listen(client, channel.progress.clone(), envelope))
         });
         let answered = async {
-            // The stream of the pulses must be opened first, or it would wait behind the message.
+            // The stream of the progress reports must be opened first, or it would wait behind the
+            // message.
             tokio::select! {
                 biased;
-                Some(never) = OptionFuture::from(pulses) => never,
+                Some(never) = OptionFuture::from(progress_reports) => never,
                 answer = call(channel, request) => answer,
             }
         };

@@ -83,7 +83,9 @@ async fn run(
             let mut answers = response.into_inner();
             loop {
                 match answers.message().await {
-                    Ok(Some(pulse)) if pulse.results.is_empty() => progress.note(),
+                    Ok(Some(progress_report)) if progress_report.results.is_empty() => {
+                        progress.note()
+                    }
                     Ok(Some(message)) => queue.deliver(message.results),
                     Ok(None) => break lost("the peer ended the stream".to_owned()),
                     // Some of the requests may have been applied, whatever the status says.
@@ -96,7 +98,7 @@ async fn run(
     queue.end(&end);
 }
 
-/// Notes the pulses of a connection on a stream without requests. Never completes.
+/// Notes the progress reports of a connection on a stream without requests. Never completes.
 pub(super) async fn listen(
     mut client: DynamoRpcClient<PeerChannel>,
     progress: Progress,
@@ -109,8 +111,8 @@ pub(super) async fn listen(
         envelope.write(request.metadata_mut());
     }
 
-    if let Ok(mut pulses) = client.replicate(request).await {
-        while let Ok(Some(_)) = pulses.get_mut().message().await {
+    if let Ok(mut progress_reports) = client.replicate(request).await {
+        while let Ok(Some(_)) = progress_reports.get_mut().message().await {
             progress.note();
         }
     }

@@ -24,7 +24,7 @@ use super::authorize::authorized;
 use super::budgeted::Budgeted;
 use super::call::Answer;
 use super::paths::{STORE_BATCH, STORE_PIPELINE, serves_peers};
-use super::pulses::Pulses;
+use super::progress_reports::ProgressReports;
 use super::routes::Routes;
 use super::traced::traced;
 use super::{KvFrontEnd, Load, http1, late, panics};
@@ -150,11 +150,11 @@ impl Codec for Grpc {
         });
 
         let session = Arc::new(session);
-        let pulses = Pulses::default();
+        let progress_reports = ProgressReports::default();
         let calls = service_fn(|request: Request<Incoming>| {
             let mut request = request.map(Body::new);
             if serves_peers(request.uri().path()) {
-                request = pulses.attach(request);
+                request = progress_reports.attach(request);
             }
             let request = late::guarded(request, session.arrival());
             self.call(&session, &budgeted, request)

@@ -18,7 +18,7 @@ mod panics;
 mod paths;
 mod peer;
 mod pipeline;
-mod pulses;
+mod progress_reports;
 mod raw;
 mod read_only;
 mod reflection;

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::call::stop_if_cancelled;
 use super::late::arrival_of;
-use super::pulses::Pulses;
+use super::progress_reports::ProgressReports;
 use super::replication::Replication;
 use super::stopping_of;
 use crate::convert::{forwarded_outcome, forwarded_reply, required};
@@ -154,7 +154,7 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         self.check_envelope(request.metadata())?;
         let stopping = stopping_of(&mut request);
         let arrival = arrival_of(&mut request);
-        let pulses = Pulses::of(&request);
+        let progress_reports = ProgressReports::of(&request);
 
         // The stream may have opened before gossip told the release of its sender.
         let sender = Envelope::read(request.metadata())?;
@@ -167,7 +167,7 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
 
         let service = Arc::clone(&self.service);
         let admission = self.admission.clone();
-        let replication = Replication::new(service, requests, pulses, admission, arrival);
+        let replication = Replication::new(service, requests, progress_reports, admission, arrival);
         Ok(Response::new(replication.boxed()))
     }
 

@@ -25,7 +25,7 @@ pub(super) struct Replication<S, I> {
     /// `None` after its end.
     requests: Option<I>,
     /// Each is passed on as a response without results.
-    pulses: BoxStream<'static, ()>,
+    progress_reports: BoxStream<'static, ()>,
     admission: Limit,
     /// The period in which the stream has begun. After a pause, only reads of replicas are served.
     arrival: Freshness,
@@ -53,14 +53,14 @@ impl<S: PeerService, I> Replication<S, I> {
     pub(super) fn new(
         service: Arc<S>,
         requests: I,
-        pulses: BoxStream<'static, ()>,
+        progress_reports: BoxStream<'static, ()>,
         admission: Limit,
         arrival: Freshness,
     ) -> Self {
         Self {
             service,
             requests: Some(requests),
-            pulses,
+            progress_reports,
             admission,
             arrival,
             writes: FuturesUnordered::new(),
@@ -247,7 +247,7 @@ where
         if self.requests.is_none() && is_idle {
             return Poll::Ready(None);
         }
-        if let Poll::Ready(Some(())) = self.pulses.poll_next_unpin(context) {
+        if let Poll::Ready(Some(())) = self.progress_reports.poll_next_unpin(context) {
             return Poll::Ready(Some(Ok(pb::ReplicateResponse::default())));
         }
         if has_read {

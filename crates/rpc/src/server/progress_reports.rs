@@ -7,23 +7,24 @@ use tonic::codegen::http::Request;
 
 use crate::slow_messages::observed;
 
-/// The pulses of one connection. Clones share them.
+/// The progress reports of one connection. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct Pulses(watch::Sender<()>);
+pub(super) struct ProgressReports(watch::Sender<()>);
 
-impl Pulses {
-    /// Returns a request whose slow messages cause pulses, and whose handler can get them.
+impl ProgressReports {
+    /// Returns a request whose slow messages cause progress reports, and whose handler can get
+    /// them.
     pub(super) fn attach(&self, mut request: Request<Body>) -> Request<Body> {
         request.extensions_mut().insert(self.clone());
 
-        let pulses = self.0.clone();
-        request.map(|body| observed(body, move || pulses.send_replace(())))
+        let progress_reports = self.0.clone();
+        request.map(|body| observed(body, move || progress_reports.send_replace(())))
     }
 
-    /// Returns the pulses of the connection of a request, from now on.
+    /// Returns the progress reports of the connection of a request, from now on.
     pub(super) fn of<M>(request: &tonic::Request<M>) -> BoxStream<'static, ()> {
-        let pulses = request.extensions().get::<Self>();
-        let receiver = pulses.cloned().unwrap_or_default().0.subscribe();
+        let progress_reports = request.extensions().get::<Self>();
+        let receiver = progress_reports.cloned().unwrap_or_default().0.subscribe();
 
         let next = |mut receiver: watch::Receiver<()>| async {
             receiver.changed().await.ok().map(|()| ((), receiver))
