@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv::storage::{Family, MemoryEngine, SyncMode};
-use dynamokv::{EngineKind, Error, NodeConfig, Parts, Surroundings};
+use dynamokv::{EngineKind, Environment, Error, NodeConfig, Parts};
 use tokio::task::JoinSet;
 
 use crate::down::Down;
@@ -37,7 +37,7 @@ impl ForeignNode {
 
         let clock = Arc::clone(world);
         let address = world.host(place, |host| host.address().to_owned());
-        let around = Surroundings {
+        let around = Environment {
             resolver: None,
             engine: Arc::new(MemoryEngine::new(Family::CLUSTER)),
             directory_identity: None,

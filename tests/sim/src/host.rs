@@ -10,7 +10,7 @@ use dynamokv::gossip::Status;
 use dynamokv::ring::NodeId;
 use dynamokv::storage::{Engine, State, SyncMode};
 use dynamokv::{
-    DurabilityMode, EngineKind, Error, NodeConfig, Parts, Resolver, Restore, Surroundings,
+    DurabilityMode, EngineKind, Environment, Error, NodeConfig, Parts, Resolver, Restore,
     restore_on,
 };
 use tokio::task::JoinSet;
@@ -267,7 +267,7 @@ impl Host {
         world.keep(self.disk.check());
 
         let clock = Arc::clone(world);
-        let around = Surroundings {
+        let around = Environment {
             engine: Arc::clone(&plug) as Arc<dyn Engine>,
             directory_identity: Some(self.directory_identity),
             sync_mode: SyncMode::Manual,

@@ -68,7 +68,7 @@ pub use process::parts::{Addresses, Parts};
 pub use process::serve::{serve, serve_with_names};
 pub use process::service::Service;
 pub use process::standalone::Standalone;
-pub use process::startup::Surroundings;
+pub use process::startup::Environment;
 pub use process::stop_signal::StopSignal;
 pub use recovery::rejoin::{Rejoin, rejoin};
 pub use recovery::restore::{Restore, restore, restore_on};

@@ -34,7 +34,7 @@ use crate::requests::data_path::DataPath;
 use crate::services::grpc::Services;
 use crate::services::grpc::cursors::Cursors;
 use crate::services::health::HealthChecks;
-use crate::{Error, NodeConfig, Surroundings};
+use crate::{Environment, Error, NodeConfig};
 
 /// What a node has loaded from its disk, or derived from that.
 pub(super) struct Loaded<'a> {
@@ -50,7 +50,7 @@ pub(super) struct Loaded<'a> {
 pub(super) fn assemble(
     config: &NodeConfig,
     loaded: Loaded<'_>,
-    around: Surroundings,
+    around: Environment,
     transport: Arc<DynTransport>,
     streaming: watch::Receiver<Option<StreamInStatus>>,
 ) -> Result<Services, Error> {

@@ -9,7 +9,7 @@ use dynamokv_storage::Engine;
 
 use super::parts::{Addresses, Parts};
 use super::running::Running;
-use super::startup::Surroundings;
+use super::startup::Environment;
 use super::{address, open};
 use crate::local::config::FORMER_SELF;
 use crate::local::engine;
@@ -127,7 +127,7 @@ impl NodeBuilder {
 
         let has_directory = !brought && config.engine != EngineKind::Memory;
         let identity = has_directory.then(|| copied_directory::identity_of(&config.data_dir));
-        let around = Surroundings {
+        let around = Environment {
             engine,
             directory_identity: identity.transpose()?,
             sync_mode: self.sync_mode,

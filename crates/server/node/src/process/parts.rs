@@ -25,7 +25,7 @@ use crate::membership::place::Place;
 use crate::membership::seeds::Seeds;
 use crate::process::assembly::{Loaded, assemble};
 use crate::process::service::Service;
-use crate::process::startup::{Surroundings, load_membership, open_store, start_gossip};
+use crate::process::startup::{Environment, load_membership, open_store, start_gossip};
 use crate::process::tasks::{self, StopReason};
 use crate::recovery::quarantine::{self, LastStop};
 use crate::recovery::{copied_directory, engine_restart, power_loss, restart_ticket};
@@ -81,7 +81,7 @@ impl Parts {
     /// The reason why the node cannot start; nothing runs then.
     pub fn start<T: Transport>(
         config: &NodeConfig,
-        around: Surroundings,
+        around: Environment,
         connect: impl FnOnce(Addresses) -> T,
     ) -> Result<Self, Error> {
         Self::start_held(config, around, connect, |task| task)
@@ -94,7 +94,7 @@ impl Parts {
     /// The same as those of [`start`](Self::start).
     pub fn start_held<T: Transport>(
         config: &NodeConfig,
-        around: Surroundings,
+        around: Environment,
         connect: impl FnOnce(Addresses) -> T,
         hold: impl Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
     ) -> Result<Self, Error> {
@@ -104,7 +104,7 @@ impl Parts {
 
     pub(super) fn start_erased(
         config: &NodeConfig,
-        around: Surroundings,
+        around: Environment,
         connect: Box<dyn FnOnce(Addresses) -> DynTransport + '_>,
         hold: &dyn Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
     ) -> Result<Self, Error> {
@@ -310,7 +310,7 @@ impl Parts {
 /// compiled once.
 fn start(
     config: &NodeConfig,
-    around: Surroundings,
+    around: Environment,
     connect: Box<dyn FnOnce(Addresses) -> DynTransport + '_>,
     hold: &dyn Fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
     stop_reason: &StopReason,

@@ -28,7 +28,7 @@ use crate::repair::tombstone_gc;
 use crate::{Error, NodeConfig};
 
 /// What a node gets from the program that runs it.
-pub struct Surroundings {
+pub struct Environment {
     /// Stores the data.
     pub engine: Arc<dyn Engine>,
     /// Tells the files of the engine from any copy of them; `None` if nothing does.
@@ -47,7 +47,7 @@ pub struct Surroundings {
 
 pub(crate) fn open_store(
     config: &NodeConfig,
-    around: &Surroundings,
+    around: &Environment,
 ) -> Result<(Arc<ObjectStore>, Observers), Error> {
     unknown_loss::refuse(around.engine.as_ref(), config)?;
     let new_id = NodeId(around.random_seed.max(1));

@@ -18,7 +18,7 @@ pub(super) const LATENCY: Duration = Duration::from_millis(1);
 /// The time of day at the start of each test, since the Unix epoch.
 const START: Duration = Duration::from_secs(1_800_000_000);
 
-/// The surroundings that all nodes and clients of one test share.
+/// The environment that all nodes and clients of one test share.
 pub struct World {
     /// The network, as clients have it.
     pub pipes: Pipes,

@@ -1,4 +1,4 @@
-//! Defaults that come from the surroundings of a process: its machine, its systemd unit, and the
+//! Defaults that come from the environment of a process: its machine, its systemd unit, and the
 //! member that it replaces.
 
 use std::ops::Bound::Unbounded;
