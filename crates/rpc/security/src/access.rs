@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dynamokv_api::announcement::Announcement;
 use dynamokv_api::{Creation, Credential, ErrorKind, Failure, Reason, Request, RequestId, Store};
 
-use crate::{Caller, Identity, Role, audit, audit_order};
+use crate::{Caller, Identity, Role, audit, audit_command};
 
 /// The caller of a request, as [`Guard::check`](crate::Guard::check) has identified it. A front end
 /// passes it to [`Store::call`](dynamokv_api::Store::call).
@@ -80,7 +80,7 @@ impl Access {
         });
 
         let id = RequestId::current();
-        audit_order(
+        audit_command(
             &self.caller,
             self.identity().map(Identity::name),
             id.as_ref().map(RequestId::as_str),

@@ -13,11 +13,11 @@ pub fn audit(
     method: &str,
     outcome: &str,
 ) {
-    audit_order(caller, identity, request, method, None, outcome);
+    audit_command(caller, identity, request, method, None, outcome);
 }
 
 /// Like [`audit`], for an order: `change` is what the order is about, and what is to become of it.
-pub fn audit_order(
+pub fn audit_command(
     caller: &Caller,
     identity: Option<&str>,
     request: Option<&str>,

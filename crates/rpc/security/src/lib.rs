@@ -38,7 +38,7 @@ mod tokens;
 mod verify;
 
 pub use access::Access;
-pub use audit::{audit, audit_order};
+pub use audit::{audit, audit_command};
 #[cfg(feature = "authority")]
 pub use authority::{Authority, Issued, Lifetime};
 pub use caller::Caller;

@@ -127,7 +127,7 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
             return Either::Right(refuse.boxed());
         }
     };
-    let may_be_order =
+    let may_be_admin_command =
         matches!(need, Need::Role(Role::Maintain | Role::Operate)) || serves(path, CONTROL);
     let is_stream = STREAMS.iter().any(|name| path.ends_with(name));
     // A guard that does not check this request has not accepted its token.
@@ -138,7 +138,7 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
         let stopping: Stopping = session.stream_stopping().boxed().shared();
         request.extensions_mut().insert(stopping);
     }
-    if may_be_order {
+    if may_be_admin_command {
         // For the audit event: the access to an open server has no address.
         request.extensions_mut().insert(session.caller().clone());
     }

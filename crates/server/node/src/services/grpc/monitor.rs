@@ -132,7 +132,7 @@ impl Services {
         })
     }
 
-    pub fn order_ended(&self, by: &str, text: String) {
+    pub fn command_ended(&self, by: &str, text: String) {
         let cluster = &self.core.cluster;
         let text = cluster.with_names(&text.replace("this node", &self.core.me.to_string()));
         let order = orders::event(self.core.clock.now_ms(), by, &text);

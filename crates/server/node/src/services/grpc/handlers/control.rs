@@ -10,7 +10,7 @@ use dynamokv_rpc::pb::{ControlCall, ControlReply};
 use dynamokv_security::{Role, audit};
 use tonic::{Request, Response, Status};
 
-use super::order::{AdminOrder, describe, one};
+use super::order::{AdminCommand, describe, one};
 use super::{Handler, access, denied};
 
 #[tonic::async_trait]
@@ -51,7 +51,7 @@ fn authorize(request: &Request<ControlCall>) -> Result<(), Status> {
     Err(denied(reason))
 }
 
-impl AdminOrder for ControlCall {
+impl AdminCommand for ControlCall {
     type Response = ControlReply;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "Run";

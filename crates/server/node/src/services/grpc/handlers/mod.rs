@@ -15,14 +15,14 @@ use dynamokv_security::Access;
 use dynamokv_storage::Part;
 use tonic::{Request, Response, Status};
 
-use self::order::Orders;
+use self::order::AdminCommands;
 use super::Services;
 
 type Answer<T> = Result<Response<T>, Status>;
 
 struct Handler {
     service: Arc<Services>,
-    orders: Orders,
+    orders: AdminCommands,
 }
 
 /// Adds the services to a server. Its limit of requests applies only to `Records`, so operators
@@ -32,7 +32,7 @@ pub(super) fn add_to(server: ServerBuilder, service: Arc<Services>) -> ServerBui
     let limit = service.core.config.server().client_message_bytes_max() + 4 * Part::BYTES_MAX;
 
     let audit_hook = Arc::clone(&service);
-    let orders = Orders::new(Arc::new(move |by, text| audit_hook.order_ended(by, text)));
+    let orders = AdminCommands::new(Arc::new(move |by, text| audit_hook.command_ended(by, text)));
     let handler = Arc::new(Handler { service, orders });
     let handler = || Arc::clone(&handler);
 

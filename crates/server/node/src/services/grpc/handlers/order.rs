@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dynamokv_rpc::pb::admin_server::SERVICE_NAME;
 use dynamokv_rpc::{RequestId, pb};
-use dynamokv_security::{Caller, Role, audit_order, serial_number};
+use dynamokv_security::{Caller, Role, audit_command, serial_number};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ use super::{access, denied};
 use crate::local::admin_error::AdminError;
 
 /// A request that changes the cluster, or shows its tokens.
-pub(super) trait AdminOrder: Send + 'static {
+pub(super) trait AdminCommand: Send + 'static {
     type Response: Send + 'static;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str;
@@ -40,7 +40,7 @@ pub(super) trait AdminOrder: Send + 'static {
 }
 
 /// The orders in progress. They outlive the calls that gave them, and end with the server.
-pub(super) struct Orders {
+pub(super) struct AdminCommands {
     running: Mutex<JoinSet<()>>,
     audit_hook: AuditHook,
 }
@@ -48,7 +48,7 @@ pub(super) struct Orders {
 /// Learns who gave an order that has ended, and what it was.
 pub(super) type AuditHook = Arc<dyn Fn(&str, String) + Send + Sync>;
 
-impl Orders {
+impl AdminCommands {
     pub(super) fn new(audit_hook: AuditHook) -> Self {
         Self {
             running: Mutex::default(),
@@ -56,7 +56,7 @@ impl Orders {
         }
     }
 
-    pub(super) async fn run<O: AdminOrder, F>(
+    pub(super) async fn run<O: AdminCommand, F>(
         &self,
         request: Request<O>,
         serve: impl FnOnce(O) -> F,
@@ -173,7 +173,7 @@ impl Drop for Record {
         // One event each: in a text that is shortened, one change could hide another.
         for (subject, change) in &self.changes {
             let change = Some((subject.as_str(), change.as_str()));
-            audit_order(
+            audit_command(
                 caller,
                 identity,
                 request,
@@ -189,7 +189,7 @@ pub(super) fn one(subject: impl Into<String>, change: impl Into<String>) -> Vec<
     vec![(subject.into(), change.into())]
 }
 
-impl AdminOrder for pb::LeaveRequest {
+impl AdminCommand for pb::LeaveRequest {
     type Response = pb::LeaveResponse;
     const METHOD: &str = "Leave";
 
@@ -198,7 +198,7 @@ impl AdminOrder for pb::LeaveRequest {
     }
 }
 
-impl AdminOrder for pb::RemoveRequest {
+impl AdminCommand for pb::RemoveRequest {
     type Response = pb::RemoveResponse;
     const METHOD: &str = "Remove";
 
@@ -212,7 +212,7 @@ impl AdminOrder for pb::RemoveRequest {
     }
 }
 
-impl AdminOrder for pb::SetPlaceRequest {
+impl AdminCommand for pb::SetPlaceRequest {
     type Response = pb::SetPlaceResponse;
     const METHOD: &str = "SetPlace";
 
@@ -224,7 +224,7 @@ impl AdminOrder for pb::SetPlaceRequest {
     }
 }
 
-impl AdminOrder for pb::SnapshotRequest {
+impl AdminCommand for pb::SnapshotRequest {
     type Response = pb::SnapshotResponse;
     const METHOD: &str = "Snapshot";
 
@@ -233,7 +233,7 @@ impl AdminOrder for pb::SnapshotRequest {
     }
 }
 
-impl AdminOrder for pb::ChangeSettingsRequest {
+impl AdminCommand for pb::ChangeSettingsRequest {
     type Response = pb::SettingsResponse;
     const METHOD: &str = "ChangeSettings";
 
@@ -263,7 +263,7 @@ impl AdminOrder for pb::ChangeSettingsRequest {
     }
 }
 
-impl AdminOrder for pb::CreateTokenRequest {
+impl AdminCommand for pb::CreateTokenRequest {
     type Response = pb::CreateTokenResponse;
     const METHOD: &str = "CreateToken";
 
@@ -279,7 +279,7 @@ impl AdminOrder for pb::CreateTokenRequest {
     }
 }
 
-impl AdminOrder for pb::TokensRequest {
+impl AdminCommand for pb::TokensRequest {
     type Response = pb::TokensResponse;
     const METHOD: &str = "Tokens";
 
@@ -292,7 +292,7 @@ impl AdminOrder for pb::TokensRequest {
     }
 }
 
-impl AdminOrder for pb::RevokeTokenRequest {
+impl AdminCommand for pb::RevokeTokenRequest {
     type Response = pb::RevokeTokenResponse;
     const METHOD: &str = "RevokeToken";
 
@@ -343,7 +343,7 @@ mod tests {
             name: "monday".into(),
         });
         request.extensions_mut().insert(Access::default());
-        let orders = Orders::new(Arc::new(|_, _| {}));
+        let orders = AdminCommands::new(Arc::new(|_, _| {}));
         let call = orders.run(request, async |_| {
             sleep(WORK).await;
             Ok(pb::SnapshotResponse::default())

@@ -11,7 +11,7 @@ use dynamokv_rpc::{pb, status_of};
 use dynamokv_security::Access;
 use tonic::{Request, Response};
 
-use super::order::{AdminOrder, one};
+use super::order::{AdminCommand, one};
 use super::{Answer, Handler, access};
 
 /// Runs a call whose service checks the roles of the caller.
@@ -117,7 +117,7 @@ impl Recovery for Handler {
     }
 }
 
-impl AdminOrder for pb::ReadTokensRequest {
+impl AdminCommand for pb::ReadTokensRequest {
     type Response = pb::ReadTokensResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "ReadTokens";
@@ -131,7 +131,7 @@ impl AdminOrder for pb::ReadTokensRequest {
     }
 }
 
-impl AdminOrder for pb::RestoreTokensRequest {
+impl AdminCommand for pb::RestoreTokensRequest {
     type Response = pb::RestoreTokensResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "RestoreTokens";
@@ -143,7 +143,7 @@ impl AdminOrder for pb::RestoreTokensRequest {
     }
 }
 
-impl AdminOrder for pb::RaiseVersionsRequest {
+impl AdminCommand for pb::RaiseVersionsRequest {
     type Response = pb::RaiseVersionsResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "RaiseVersions";
@@ -186,7 +186,7 @@ impl RestoreStep {
     }
 }
 
-impl AdminOrder for RestoreStep {
+impl AdminCommand for RestoreStep {
     type Response = pb::CheckpointResponse;
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str = "Checkpoint";
