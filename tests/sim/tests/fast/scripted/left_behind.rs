@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use dynamokv::gossip::Stage;
 use dynamokv::ring::WriteRings;
 use dynamokv::storage::ObjectKey;
 use dynamokv_sim::network::Place;
+use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::{A_WHILE, Cluster, key_where, moment_when, run, until};
@@ -200,6 +202,78 @@ async fn a_member_announces_a_change_without_waiting_for_a_silent_node() {
 
     sleep(A_WHILE / 100).await;
     assert!(cluster.fence(member).change() > before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_gives_up_its_vote_when_the_others_have_opened_a_change() {
+    let cluster = Cluster::form(5, &[]).await;
+    let [late, others @ ..] = cluster.by_id::<5>();
+    let before = cluster.fence(late).change();
+
+    // Each of the others waits for lost writes, so it routes by `Double` without gossiping that.
+    cluster.world.network(|network| network.isolate(&[late]));
+    let key = |number: u32| ObjectKey::new("app", number.to_string()).unwrap();
+    let keys = Vec::from_iter((0..100).map(key));
+    let puts = others
+        .iter()
+        .flat_map(|place| keys.iter().map(|key| cluster.put(*place, key)));
+    join_all(puts).await;
+    cluster.raise_weight(others[0]).await;
+    moment_when(|| cluster.node(others[0]).view().writes == WriteRings::Both).await;
+
+    cluster.raise_weight(late).await;
+    sleep(A_WHILE / 100).await;
+    cluster.world.network(|network| network.isolate(&[]));
+    moment_when(|| cluster.node(late).view().next.is_some()).await;
+
+    sleep(A_WHILE / 100).await;
+    assert!(cluster.fence(late).change() > before);
+    for place in others {
+        let mark = cluster
+            .node(place)
+            .gossip()
+            .with(|it| it.local().stage_mark());
+        assert_eq!(mark.unwrap().stage, Stage::Announced, "the situation");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_proposer_announces_its_change_without_waiting_for_a_silent_node() {
+    let cluster = Cluster::form(4, &[]).await;
+    let [proposer, member, silent, _] = cluster.by_id();
+    let before = cluster.fence(proposer).change();
+
+    cluster.cut(proposer, silent);
+    cluster.raise_weight(proposer).await;
+    moment_when(|| cluster.fence(member).change() > before).await;
+
+    sleep(A_WHILE / 20).await;
+    assert!(cluster.fence(proposer).change() > before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_follows_missed_changes_without_waiting_for_a_silent_node() {
+    // The member asks only the nodes that it takes for live, which depends on the turns of gossip.
+    for silent in [0, 2, 3, 4] {
+        let cluster = Cluster::form(5, &[]).await;
+        cluster.world.network(|network| network.isolate(&[1]));
+        cluster.finish_weight(2).await;
+        cluster.finish_weight(3).await;
+        let ring = cluster.fence(3).number;
+
+        sleep(A_WHILE / 30 * silent as u32).await;
+        cluster.cut(1, silent);
+        cluster.world.network(|network| network.isolate(&[]));
+        let node = cluster.node(1);
+        let known = || {
+            node.gossip()
+                .with(|it| Some(it.ring_state()?.current.number))
+        };
+        moment_when(|| known() == Some(ring)).await;
+
+        sleep(A_WHILE / 100).await;
+        assert_eq!(cluster.fence(1).number, ring);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -31,11 +31,17 @@ impl ChangeExecutor {
         let catalog = &self.metadata.catalog;
         let is_member = now.current.contains(self.base.me);
         let is_known = |number| choice::ring(catalog, now, number).is_some();
+        let has_rings = || (saved.current.number + 1..now.current.number).all(is_known);
         for _ in 0..FETCHES_MAX {
-            if !is_member || (saved.current.number + 1..now.current.number).all(is_known) {
+            if !is_member || has_rings() {
                 break;
             }
-            self.metadata.fetch_catalog(&self.base).await;
+            // One answer may bring them all, and a whole fetch waits for silent nodes.
+            tokio::select! {
+                biased;
+                _ = self.metadata.fetch_catalog(&self.base) => {}
+                () = self.until(has_rings) => {}
+            }
         }
 
         let complete = self.last_complete(saved, now)?;

@@ -481,16 +481,18 @@ impl ChangeExecutor {
     /// A node that joins must know the linearizable keyspaces, but a member only that the change is
     /// chosen. It must not wait for a silent node: the others may be refusing its requests already.
     async fn fetch_catalog_for(&self, ring_state: &RingState) -> Result<(), Error> {
-        let is_chosen = || {
-            choice::follow(&self.base, &self.metadata.catalog);
-            self.with_gossip(|gossip| gossip.is_chosen())
-        };
-
+        let is_chosen = || self.is_chosen();
         tokio::select! {
             biased;
             () = self.until(is_chosen), if ring_state.current.contains(self.base.me) => Ok(()),
             fetched = settings::catch_up(&self.base, &self.metadata) => fetched.map(drop),
         }
+    }
+
+    /// Opens the change that the catalog has chosen. Returns whether there is one.
+    fn is_chosen(&self) -> bool {
+        choice::follow(&self.base, &self.metadata.catalog);
+        self.with_gossip(|gossip| gossip.is_chosen())
     }
 
     /// Makes the next ring the current one: on disk, then in gossip, then for requests.

@@ -25,7 +25,11 @@ impl ChangeExecutor {
 
         let due = self.with_gossip(|gossip| gossip.replicas_to_set().filter(|_| gossip.leads()));
         if let Some(replicas) = due {
-            self.set_replicas(replicas).await;
+            tokio::select! {
+                biased;
+                () = self.set_replicas(replicas) => {}
+                () = self.until(|| self.is_overtaken()) => {}
+            }
             return Ok(true);
         }
 
@@ -88,18 +92,14 @@ impl ChangeExecutor {
     /// whether this vote has chosen it.
     pub(super) async fn vote(&self, proposed: &RingState, terms: Option<Terms>) -> bool {
         let catalog = &self.metadata.catalog;
-        // No majority answers a node whose ring is outdated, and its requests wait for the new one.
-        let is_outdated = || {
-            self.with_gossip(|gossip| {
-                let ring_state = gossip.ring_state();
-                ring_state.is_none_or(|ring_state| ring_state.current != proposed.current)
-                    || self.lost_stage(gossip).is_some()
-            })
-        };
+        // A vote on a change that is open already brings no new ring state.
+        let is_open = terms.is_none();
+        let is_over = || self.is_overtaken() || is_open && self.is_chosen();
         let voted = tokio::select! {
             biased;
             voted = choice::vote(&self.base, catalog, proposed, terms) => voted,
-            () = self.until(is_outdated) => Ok(false),
+            // The others may have opened this very proposal.
+            () = self.until(is_over) => Ok(self.with_gossip(|it| it.ring_state() == Some(proposed))),
         };
 
         choice::follow(&self.base, catalog);
@@ -107,6 +107,17 @@ impl ChangeExecutor {
             self.worker
                 .note(format_args!("membership change not chosen: {error}"));
             false
+        })
+    }
+
+    /// Returns whether the others have gone on, so that a vote must end. They may be refusing its
+    /// ballots, and the requests of this node, until it follows them.
+    ///
+    /// A lost stage alone would show that too late: a node refuses as soon as it routes by
+    /// `Double`, but gossips that stage only when its older requests have ended.
+    fn is_overtaken(&self) -> bool {
+        self.with_gossip(|gossip| {
+            self.ring_state(gossip).is_none() || self.lost_stage(gossip).is_some()
         })
     }
 
