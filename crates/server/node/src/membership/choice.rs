@@ -1,10 +1,10 @@
 //! Lets the catalog choose each membership change, and remember the last ones.
 //!
-//! The change to ring `n` has the entry `change/<n mod 64>`. Its value is the cluster facts with that
+//! The change to ring `n` has the entry `change/<n mod 64>`. Its value is the ring state with that
 //! change open. A proposer keeps a value that begins at its own ring, and replaces any other. That
 //! is an old one: a majority refuses a proposer whose ring is outdated.
 //!
-//! A change that needs a [verdict](super::decision) also has its [`Terms`] there, after a space.
+//! A change that needs a [decision](super::decision) also has its [`Terms`] there, after a space.
 //!
 //! Invariant: one change is chosen for each ring.
 
@@ -24,7 +24,7 @@ use crate::local::admin_error::AdminError;
 /// Number of changes that the catalog remembers.
 const SLOTS: u64 = 64;
 
-/// What the proposer of a change knew, as far as the verdict depends on it.
+/// What the proposer of a change knew, as far as the decision depends on it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Terms {
     /// The serial of its ledger. The change may grant requests that were withdrawn after that.

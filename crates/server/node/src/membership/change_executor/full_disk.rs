@@ -1,10 +1,10 @@
 //! The stage `Streamed` on a full disk.
 //!
-//! A join also moves a few partitions between old members. Those get room only when the join has
-//! finished, so a member that the change [relieves](gains::is_relieved) must not hold it up:
+//! A join also moves a few partitions between old members. Those get free space only when the join
+//! has finished, so a member that the change [relieves](gains::is_relieved) must not hold it up:
 //!
-//! 1. It does all that needs no room, and then *defers* the partitions that it gains. The others go
-//!    on if each of these keeps a majority, and this node refills them after its cleanup.
+//! 1. It does all that needs no space, and then *defers* the partitions that it gains. The others
+//!    go on if each of these keeps a majority, and this node refills them after its cleanup.
 //! 2. If they still wait after the grace time, it copies the partitions into its reserve.
 //!
 //! Any full node gossips how much its disk lacks, for the operator.

@@ -196,7 +196,7 @@ impl ChangeExecutor {
     }
 
     /// Makes this node a learner of these partitions and of the catalog. A node that was only absent
-    /// has forgotten no vote, and keeps its standing.
+    /// has forgotten no vote, and stays a voter.
     fn give_up_votes(&self, partitions: &BTreeSet<PartitionId>) -> Result<(), Error> {
         for id in partitions {
             self.registers.acceptor.demote(*id, None)?;

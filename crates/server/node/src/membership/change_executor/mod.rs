@@ -11,8 +11,8 @@
 //! 6. `Finished`: the next ring is its current one.
 //!
 //! [`ChangeProgress`] decides when a stage may be entered; this worker does the I/O. It also makes
-//! the [`proposal`] of the next change, and catches up if this node is [`late`]. The *facts* are the
-//! cluster's identity, its current ring and the open change.
+//! the [`proposal`] of the next change, and catches up if this node is [`late`]. The *ring state* is
+//! the cluster's identity, its current ring and the open change.
 //!
 //! Invariant: a stage is gossiped only after its work is done, the requests that were routed by the
 //! earlier rules have ended, and the stage is durable. So the nodes that are present are at most one
@@ -150,8 +150,8 @@ impl ChangeExecutor {
         if let Some(ring_state) = due {
             let old = std::mem::take(&mut self.saved);
             self.saved = bootstrap_cluster(&self.base.store, old, &ring_state, bootstrap)?;
-            // Create the first settings before the facts are published. Otherwise a worker could
-            // see the new cluster without settings.
+            // Create the first settings before the ring state is published. Otherwise a worker
+            // could see the new cluster without settings.
             self.metadata.found(&self.base)?;
             self.base.cluster.bootstrap_cluster(ring_state)?;
         }
@@ -198,7 +198,7 @@ impl ChangeExecutor {
             return Err(rejoin::removed(&self.base, since_ms));
         }
 
-        // Gossip may have brought other facts during the save.
+        // Gossip may have brought another ring state during the save.
         let is_outdated =
             self.with_gossip(|gossip| gossip.ring_state() != self.saved.ring_state.as_ref());
         self.seal()?;
@@ -240,8 +240,8 @@ impl ChangeExecutor {
         }
     }
 
-    /// Returns the facts of gossip if they are saved. This node must not act on others: it may have
-    /// missed the changes that led to them.
+    /// Returns the ring state of gossip if it is saved. This node must not act on another: it may
+    /// have missed the changes that led to it.
     fn ring_state<'a>(&self, gossip: &'a Gossip) -> Option<&'a RingState> {
         gossip
             .ring_state()
@@ -267,7 +267,7 @@ impl ChangeExecutor {
             mark: self.progress.mark(),
             removals: SavedRemovals::of(gossip),
             nodes: gossip.memory(),
-            // `leave` saves the request itself. A copy of it could wait here for room on the disk,
+            // `leave` saves the request itself. A copy of it could wait here for free disk space,
             // and then undo a cancel. So this saves only a leave that is final.
             leaving: gossip
                 .ring_state()
