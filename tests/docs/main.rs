@@ -1,6 +1,8 @@
 //! Tables and links of the documentation match the code.
 #![allow(clippy::unwrap_used)]
 
+mod map;
+
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
