@@ -1,4 +1,22 @@
-//! Writes batches: they are collected in memory, written to the file together, and synced together.
+//! The write path of the log. Many batches share one write to the file, and even more share one
+//! fsync.
+//!
+//! Each batch becomes one *record*, which passes through three stages:
+//!
+//! 1. `write` appends it to the *pending* records of the [`Head`], which is the end of the log in
+//!    memory. Readers see it from then on.
+//! 2. `flush` writes all pending records to the newest *segment*, which is one file of the log.
+//!    Meanwhile the records are *in flight*: they stay in the head, for readers and for another
+//!    attempt if the write fails.
+//! 3. `sync` makes the flushed records durable.
+//!
+//! A segment that has reached its size is *complete*, and the log continues in a new one. The
+//! complete segment later gets an *index file*, so that recovery need not read the segment itself.
+//! That file lists its *steps*: the operations of its records, without their values. Index files
+//! are normally written by the background work (*upkeep*).
+//!
+//! A *mark* is a record that says how far the log was synced. Recovery uses it to tell lost data
+//! from a write that a crash has interrupted.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -7,7 +25,7 @@ use std::time::Duration;
 
 use parking_lot::MutexGuard;
 
-use super::head::{Head, Leaving};
+use super::head::{Head, InFlight};
 use super::segment::{self, Segment};
 use super::step::NewStep;
 use super::{Core, descriptors, synced};
@@ -15,7 +33,7 @@ use crate::engine::Batch;
 use crate::planted;
 use crate::{Error, Result, waiting};
 
-/// Bytes in memory beyond which a write first flushes.
+/// Size of the pending records from which on a write first flushes them, to bound their memory.
 const PENDING_BYTES_MAX: usize = 1 << 20;
 
 /// Greatest size of a record.
@@ -24,9 +42,10 @@ const RECORD_BYTES_MAX: usize = 1 << 30;
 /// Greatest size of a step without its keys and its value.
 const STEP_BYTES_MAX: usize = 82;
 
-/// Bytes of zeros written ahead of the log, so that few syncs must also update the file size.
-const AHEAD_BYTES: u32 = 512 << 10;
-static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; AHEAD_BYTES as usize]);
+/// Bytes of zeros by which a segment is extended ahead of its records, so that few syncs must also
+/// update the file size.
+const PREALLOCATED_BYTES: u32 = 512 << 10;
+static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; PREALLOCATED_BYTES as usize]);
 
 /// Syncs of more bytes than this gain less from the zeros than writing them costs.
 const SMALL_SYNC_BYTES: u64 = 64 << 10;
@@ -34,32 +53,34 @@ const SMALL_SYNC_BYTES: u64 = 64 << 10;
 /// Least size of a segment, unless the configured limit is lower.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 
-/// Approximate number of segments with live data before they grow to their greatest size. Limits
-/// how much of a small log is compacted at once.
-const SEGMENTS: u64 = 32;
+/// The live data is divided by this number to get the size of a segment, within its limits. So a
+/// compaction of one segment copies only a small part of a small log.
+const SEGMENTS_TARGET: u64 = 32;
 
-/// A segment is at most one part in this many of the disk's reserve, so that compaction always has
-/// room for its live data.
+/// So many segments must fit into the disk's reserve (`free_space_bytes_min`), so that compaction
+/// always has the free space to copy the live data of one.
 const SEGMENTS_IN_RESERVE: u64 = 4;
 
-/// Number of complete segments without an index file from which on the newest grows to its greatest
-/// size. They may not be synced, and then keep their files open.
+/// Once so many complete segments lack an index file, the newest segment grows to the greatest
+/// size. Such segments may be unsynced, and then each of them keeps a file open.
 const UNINDEXED_MAX: usize = 8;
 
-/// Steps of such segments in bytes beyond which a writer of much data writes their index files.
+/// Bytes of steps that may wait in memory for their index files. Beyond that, a writer that has to
+/// flush also writes these files.
 const UNINDEXED_BYTES_MAX: usize = 4 << 20;
 
-/// Longest wait of that writer for the background work.
+/// Longest wait of that writer for the lock of the background work.
 const UPKEEP_WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// Held while records are written to a file, so that they are written in order.
+/// State behind the flush lock. One flush runs at a time, so that records reach the files in order.
 #[derive(Default)]
-pub(super) struct Turn {
-    /// The last segment that was written to, and how far it is filled with zeros.
-    ahead: (u32, u32),
+pub(super) struct FlushState {
+    /// Segment number and offset at which the preallocated zeros end.
+    preallocated_to: (u32, u32),
 }
 
 impl Core {
+    /// Appends a batch as one record. Readers see it at once, but it is not in a file yet.
     pub(super) fn write(&self, batch: &Batch) -> Result<()> {
         self.refuse_if_failed()?;
         self.index.read().view.tables.check(batch)?;
@@ -77,15 +98,18 @@ impl Core {
 
         let mut head = self.head.lock();
         if head.pending.len() >= PENDING_BYTES_MAX {
+            // The flush takes this lock itself. `waiting::run` tells the program that the thread
+            // may block on the disk.
             drop(head);
             waiting::run(|| self.flush().inspect(|()| self.catch_up_with_indexes()))?;
             head = self.head.lock();
         }
 
-        // The head is locked, so that two large batches do not count on the same room.
+        // The head is locked, so that two large batches do not count on the same free space.
         let unwritten = head.unwritten_bytes();
         self.free_space.check_fit(batch, content_bytes, unwritten)?;
 
+        // The log moves to the newer file format, unless earlier releases must still read it.
         head.has_format_8 |= !self.is_format_held.load(Ordering::Relaxed);
         let bytes = self.append(&mut head, batch.as_slice().iter().map(NewStep::from));
         drop(head);
@@ -93,21 +117,22 @@ impl Core {
         Ok(())
     }
 
-    /// Writes the index files that are far behind, since their steps wait in memory. A drop of a
-    /// keyspace deletes keys faster than the thread writes these files.
+    /// Writes the missing index files if the background thread is far behind, since their content
+    /// waits in memory. A drop of a keyspace deletes keys faster than that thread writes the files.
     fn catch_up_with_indexes(&self) {
         let head = self.head.lock();
-        let waiting: usize = head.complete.iter().map(|each| each.steps.len()).sum();
-        let is_behind = head.complete.len() > 1 && waiting > UNINDEXED_BYTES_MAX;
+        let backlog_bytes: usize = head.complete.iter().map(|each| each.steps.len()).sum();
+        let is_behind = head.complete.len() > 1 && backlog_bytes > UNINDEXED_BYTES_MAX;
         drop(head);
         // The wait is bounded, since a checkpoint may hold the lock for long.
         if is_behind && let Some(_upkeep) = self.upkeep.try_lock_for(UPKEEP_WAIT_MAX) {
-            // After a failure the upkeep thread tries again, and reports it.
+            // After a failure the background thread tries again, and reports it.
             let _ = self.write_indexes();
         }
     }
 
-    /// Appends a record and makes it visible. Returns its size.
+    /// Adds a record to the pending ones, and applies it to the index of keys so that readers see
+    /// it. Returns the number of bytes added.
     pub(super) fn append<'a>(
         &self,
         head: &mut Head,
@@ -120,8 +145,8 @@ impl Core {
         (head.pending.len() - before) as u64
     }
 
-    /// Returns whether the files must keep the format of earlier releases if they have it. Until
-    /// its first write, the caller may still ask for that.
+    /// Returns whether files in the format of earlier releases must stay in it. That is assumed
+    /// until the first write, since the program may still call `hold_format`.
     pub(super) fn holds_format(&self) -> bool {
         self.is_format_held.load(Ordering::Relaxed)
             || self.counters.written.load(Ordering::Relaxed) == 0
@@ -131,27 +156,33 @@ impl Core {
     /// the next attempt.
     pub(super) fn flush(&self) -> Result<()> {
         self.refuse_if_failed()?;
-        let mut turn = waiting::lock(&self.turn);
-        let left = self.head.lock().leaving.clone();
-        if let Some(left) = left {
-            self.hand_over(left, &mut turn)?;
+        let mut state = waiting::lock(&self.flushing);
+
+        // Records that are still in flight were left by a failed flush. They precede the pending
+        // ones in the log, so they are written first.
+        let unwritten = self.head.lock().in_flight.clone();
+        if let Some(unwritten) = unwritten {
+            self.write_in_flight(unwritten, &mut state)?;
         }
+
         let mut head = self.head.lock();
         if head.pending.is_empty() {
             return Ok(());
         }
         let next = self.next_segment(&mut head)?;
-        let leaving = head.take_pending(next);
+        let in_flight = head.take_pending(next);
+        // Writers can append further records while these are written.
         drop(head);
-        self.hand_over(leaving, &mut turn)
+        self.write_in_flight(in_flight, &mut state)
     }
 
-    fn hand_over(&self, leaving: Leaving, turn: &mut Turn) -> Result<()> {
-        let Leaving {
+    /// Writes the records in flight to their segment. After a failure they stay in the head.
+    fn write_in_flight(&self, in_flight: InFlight, state: &mut FlushState) -> Result<()> {
+        let InFlight {
             segment,
             from,
             records,
-        } = leaving;
+        } = in_flight;
         let file = segment.file().map_err(|error| self.explain_write(&error))?;
         let written = file.write_at(&records, from.into());
         written.map_err(|error| self.explain_write(&error))?;
@@ -159,18 +190,24 @@ impl Core {
         let end = from + records.len() as u32;
         segment.set_written(end);
         self.counters.log_bytes.fetch_add(bytes, Ordering::Relaxed);
+
+        // The head can reuse the buffer only if it has the last reference to it.
         drop(records);
         let mut head = self.head.lock();
-        head.has_left();
+        head.finish_flush();
         head.unsynced_bytes += bytes;
         let has_small_syncs = head.unsynced_bytes.max(head.usual_sync_bytes) < SMALL_SYNC_BYTES;
-        let goes_on = head.segment.number == segment.number;
+        let is_newest_segment = head.segment.number == segment.number;
         drop(head);
-        if has_small_syncs && goes_on && turn.ahead < (segment.number, end) {
-            let to = (end + AHEAD_BYTES).min(self.segment_bytes()).max(end);
+
+        // Once the records have passed the preallocated zeros, write more of them.
+        if has_small_syncs && is_newest_segment && state.preallocated_to < (segment.number, end) {
+            let to = (end + PREALLOCATED_BYTES)
+                .min(self.segment_bytes())
+                .max(end);
             // These zeros are optional: if the disk is full, the next records will fail.
             let written = file.write_at(&ZEROS[..(to - end) as usize], end.into());
-            turn.ahead = (segment.number, written.map_or(end, |()| to));
+            state.preallocated_to = (segment.number, written.map_or(end, |()| to));
         }
         Ok(())
     }
@@ -186,27 +223,35 @@ impl Core {
 
         // Find the segments with unsynced writes.
         let mut head = self.head.lock();
-        let target = head.handed_over();
-        let files_made = head.files_made;
+        let target = head.flushed();
+        let files_created = head.files_created;
         if head.synced >= target {
             return Ok(());
         }
         let complete = head.complete.iter().map(|complete| &complete.segment);
+        // `planted::is` switches on a deliberate bug, and only in tests.
         let complete = complete.filter(|_| !planted::is("log-sync-forgotten"));
         let segments = complete
             .chain([&head.segment])
             .filter(|segment| (head.synced.segment..=target.segment).contains(&segment.number));
         let segments: Vec<Arc<Segment>> = segments.cloned().collect();
-        let is_named = head.files_named >= files_made;
+        let is_directory_synced = head.files_durable >= files_created;
         head.begin_sync();
         drop(head);
 
-        // Sync them without the lock of the head, and the directory too if it has new files.
-        let name = || self.descriptors.open(|files| files.sync());
+        // Sync them without the lock of the head, so that writes continue. The name of a new file
+        // is durable only after a sync of the directory.
+        let sync_directory = || self.descriptors.open(|files| files.sync());
         let synced = segments
             .iter()
             .try_for_each(|segment| segment.file()?.sync())
-            .and_then(|()| if is_named { Ok(()) } else { name() });
+            .and_then(|()| {
+                if is_directory_synced {
+                    Ok(())
+                } else {
+                    sync_directory()
+                }
+            });
         // After any error, the content of the disk is unknown.
         synced.map_err(|error| match self.failed(&error) {
             missed if planted::is("log-sync-failure-missed") => missed,
@@ -217,11 +262,14 @@ impl Core {
         // Record how far the log is durable.
         let mut head = self.head.lock();
         head.synced = target;
-        head.files_named = files_made;
+        head.files_durable = files_created;
         drop(head);
+
+        // Segments that are complete and synced need not stay open.
         let complete = segments.iter().filter(|s| s.number < target.segment);
         complete.for_each(Segment::release);
 
+        // A segment that is cut short loses its marks too. The file `SYNCED` reveals such a loss.
         let noted = synced_file
             .as_deref()
             .map(|file| synced::note(file, target));
@@ -232,8 +280,8 @@ impl Core {
         Ok(())
     }
 
-    /// Writes a mark that the whole log is synced, durably, unless there is one.
-    pub(super) fn mark(&self) -> Result<()> {
+    /// Appends a mark and syncs it, if all batches are synced but no mark says so yet.
+    pub(super) fn write_mark(&self) -> Result<()> {
         let mut head = self.head.lock();
         if !head.needs_mark() {
             return Ok(());
@@ -245,8 +293,8 @@ impl Core {
 
     /// Completes the newest segment unless it is empty, and writes all index files.
     pub(super) fn seal(&self) -> Result<()> {
-        let is_used = self.head.lock().end().offset > 0;
-        if is_used {
+        let has_records = self.head.lock().end().offset > 0;
+        if has_records {
             self.complete_segment()?;
         }
         self.sync()?;
@@ -261,6 +309,7 @@ impl Core {
         head.is_full = true;
         drop(head);
         self.sync()?;
+        // The flush stays in a full segment only if it had no file descriptor for the next one.
         if self.head.lock().synced.segment == number {
             let error = io::Error::other("too many open files for a new segment");
             return Err(self.failed(&error));
@@ -275,6 +324,7 @@ impl Core {
         let Some(last) = head.complete.last().map(|last| last.segment.number) else {
             return Ok(());
         };
+        // Recovery takes an index file as proof that its whole segment was synced.
         let is_synced = last < head.synced.segment;
         drop(head);
         if !is_synced {
@@ -288,7 +338,7 @@ impl Core {
             let segment = &complete.segment;
             let steps = &complete.steps;
             let written = self.descriptors.open(|files| {
-                // Removes the zeros after its end.
+                // A complete segment no longer needs its preallocated zeros.
                 segment.file()?.truncate(segment.written().into())?;
                 segment::write_index(files, segment.number, steps)
             });
@@ -314,8 +364,8 @@ impl Core {
         synced.map_err(|error| self.explain_write(&error))
     }
 
-    /// Returns a new segment if the newest one ends with the pending records. The caller must hold
-    /// the turn, so that no other segment begins meanwhile.
+    /// Creates the next segment if the pending records fill the newest one. The caller must hold
+    /// the flush lock, so that no other segment begins meanwhile.
     fn next_segment(&self, head: &mut MutexGuard<'_, Head>) -> Result<Option<Arc<Segment>>> {
         let limit = match head.complete.len() {
             ..UNINDEXED_MAX => self.segment_bytes(),
@@ -332,6 +382,8 @@ impl Core {
         let create = || self.descriptors.open(|files| files.create(&name));
         let file = match MutexGuard::unlocked(head, || waiting::run(create)) {
             Ok(file) => file,
+            // Without a file descriptor the newest segment grows on, and the next flush tries
+            // again.
             Err(error)
                 if descriptors::is_exhausted(&error) && (length as usize) < RECORD_BYTES_MAX =>
             {
@@ -341,17 +393,18 @@ impl Core {
         };
         let segment = Segment::new(&self.descriptors, number, Some(file), 0);
         self.index.write().add(Arc::clone(&segment));
-        head.files_made += 1;
+        head.files_created += 1;
         Ok(Some(segment))
     }
 
     /// Size at which a segment is complete.
     pub(super) fn segment_bytes(&self) -> u32 {
-        let share = self.index.read().usage.live_bytes / SEGMENTS;
+        let share = self.index.read().usage.live_bytes / SEGMENTS_TARGET;
         let limit = self.segment_bytes_max().into();
         share.max(SEGMENT_BYTES_MIN).min(limit) as u32
     }
 
+    /// Greatest size of a segment that the options and the reserve of the disk allow.
     fn segment_bytes_max(&self) -> u32 {
         let by_reserve = match self.options.free_space_bytes_min {
             0 => u64::MAX,
@@ -360,8 +413,8 @@ impl Core {
         by_reserve.min(self.options.segment_bytes_max.into()) as u32
     }
 
-    /// A full disk and a lack of descriptors are temporary. After any other failure, nothing more
-    /// is written.
+    /// Converts the error of a write. A full disk and a lack of file descriptors are temporary. Any
+    /// other failure stops all writes until the log is opened again.
     pub(super) fn explain_write(&self, error: &io::Error) -> Error {
         match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::DiskFull {

@@ -44,7 +44,7 @@ impl Core {
         }
         // Records that wait for room on the disk are written first, or copies would pile up behind
         // them.
-        if self.head.lock().leaving.is_some() {
+        if self.head.lock().in_flight.is_some() {
             self.flush()?;
         }
 

@@ -1,4 +1,8 @@
-//! The end of the log: records that are not in a file yet, and what is not synced.
+//! The end of the log in memory: the records that are not in a file yet, and how far the log is
+//! synced.
+//!
+//! [`append`](super::append) describes how records move from here to the disk, and defines the
+//! terms.
 
 use std::sync::Arc;
 
@@ -10,7 +14,9 @@ use super::recover::Found;
 use super::segment::Segment;
 use super::step::{Encoding, Extent, NewStep, Step, Steps};
 
+/// The end of the log. Writers append to it under its lock.
 pub(super) struct Head {
+    /// The newest segment.
     pub(super) segment: Arc<Segment>,
     /// The steps of all records of the segment.
     steps: Vec<u8>,
@@ -19,7 +25,7 @@ pub(super) struct Head {
     /// Their offset in the segment.
     from: u32,
     /// Earlier records that are being written to the file, or could not be.
-    pub(super) leaving: Option<Leaving>,
+    pub(super) in_flight: Option<InFlight>,
     /// Buffer for the next records.
     spare: Vec<u8>,
     /// The segment ends with the pending records.
@@ -41,8 +47,8 @@ pub(super) struct Head {
     pub(super) unsynced_bytes: u64,
     pub(super) usual_sync_bytes: u64,
     /// Number of files created since the opening, and how many of their names are durable.
-    pub(super) files_made: u64,
-    pub(super) files_named: u64,
+    pub(super) files_created: u64,
+    pub(super) files_durable: u64,
 }
 
 /// A complete segment.
@@ -54,7 +60,7 @@ pub(super) struct Complete {
 
 /// Records that are being written to the file.
 #[derive(Clone)]
-pub(super) struct Leaving {
+pub(super) struct InFlight {
     pub(super) segment: Arc<Segment>,
     pub(super) from: u32,
     pub(super) records: Arc<Vec<u8>>,
@@ -76,7 +82,7 @@ impl Head {
             steps,
             pending: Vec::new(),
             from: end.offset,
-            leaving: None,
+            in_flight: None,
             spare: Vec::new(),
             is_full: false,
             complete: Vec::new(),
@@ -88,8 +94,8 @@ impl Head {
             has_format_step,
             unsynced_bytes: 0,
             usual_sync_bytes: 0,
-            files_made: 0,
-            files_named: 0,
+            files_created: 0,
+            files_durable: 0,
         }
     }
 
@@ -101,10 +107,10 @@ impl Head {
         }
     }
 
-    /// Everything before this is in a file.
-    pub(super) fn handed_over(&self) -> Position {
-        let (segment, offset) = match &self.leaving {
-            Some(leaving) => (leaving.segment.number, leaving.from),
+    /// Returns the position before which all records are in a file.
+    pub(super) fn flushed(&self) -> Position {
+        let (segment, offset) = match &self.in_flight {
+            Some(in_flight) => (in_flight.segment.number, in_flight.from),
             None => (self.segment.number, self.from),
         };
         Position { segment, offset }
@@ -112,8 +118,8 @@ impl Head {
 
     /// Size of the records that are in no file yet.
     pub(super) fn unwritten_bytes(&self) -> usize {
-        let leaving = self.leaving.as_ref();
-        self.pending.len() + leaving.map_or(0, |leaving| leaving.records.len())
+        let in_flight = self.in_flight.as_ref();
+        self.pending.len() + in_flight.map_or(0, |in_flight| in_flight.records.len())
     }
 
     /// The first segment without an index file.
@@ -185,6 +191,7 @@ impl Head {
         self.needs_mark() || !self.complete.is_empty()
     }
 
+    /// Appends a record with one step that changes no key, such as a mark or a manifest.
     pub(super) fn note(&mut self, note: NewStep<'_>) {
         self.write([note].into_iter());
     }
@@ -197,7 +204,7 @@ impl Head {
 
     /// Takes the pending records, which the caller must write next. With a new segment, the log
     /// continues there.
-    pub(super) fn take_pending(&mut self, next: Option<Arc<Segment>>) -> Leaving {
+    pub(super) fn take_pending(&mut self, next: Option<Arc<Segment>>) -> InFlight {
         let segment = Arc::clone(&self.segment);
         let from = self.from;
         if let Some(next) = next {
@@ -217,22 +224,20 @@ impl Head {
         }
         let spare = std::mem::take(&mut self.spare);
         let records = Arc::new(std::mem::replace(&mut self.pending, spare));
-        let leaving = Leaving {
+        let in_flight = InFlight {
             segment,
             from,
             records,
         };
-        self.leaving = Some(leaving.clone());
-        leaving
+        self.in_flight = Some(in_flight.clone());
+        in_flight
     }
 
-    /// The records of [`take_pending`](Self::take_pending) are in the file.
-    pub(super) fn has_left(&mut self) {
-        let left = self
-            .leaving
-            .take()
-            .map(|left| Arc::try_unwrap(left.records));
-        if let Some(Ok(mut records)) = left
+    /// Forgets the records in flight, which are now in the file, and keeps their buffer for reuse.
+    pub(super) fn finish_flush(&mut self) {
+        let in_flight = self.in_flight.take();
+        let buffer = in_flight.map(|written| Arc::try_unwrap(written.records));
+        if let Some(Ok(mut records)) = buffer
             && records.capacity() <= SPARE_BYTES_MAX
         {
             records.clear();
@@ -247,9 +252,9 @@ impl Head {
             let found = records.get(start..start + value.length as usize)?;
             (segment.number == value.at.segment).then(|| Bytes::copy_from_slice(found))
         };
-        let leaving = self.leaving.as_ref();
-        leaving
-            .and_then(|leaving| within(&leaving.segment, leaving.from, &leaving.records))
+        let in_flight = self.in_flight.as_ref();
+        in_flight
+            .and_then(|in_flight| within(&in_flight.segment, in_flight.from, &in_flight.records))
             .or_else(|| within(&self.segment, self.from, &self.pending))
     }
 }

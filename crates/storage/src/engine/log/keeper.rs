@@ -71,7 +71,7 @@ impl Core {
         let is_condemned = self.head.lock().segment.is_condemned();
         let marked = match (is_condemned, is_quiet) {
             (true, _) => self.complete_segment(),
-            (false, true) => self.mark(),
+            (false, true) => self.write_mark(),
             (false, false) => Ok(()),
         };
         let indexed = marked.and_then(|()| self.write_indexes());

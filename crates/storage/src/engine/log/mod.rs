@@ -65,7 +65,7 @@ use parking_lot::{Mutex, RwLock};
 
 pub use files::{Files, LogFile};
 
-use append::Turn;
+use append::FlushState;
 use descriptors::Descriptors;
 use head::Head;
 use index::Index;
@@ -137,9 +137,10 @@ struct Core {
     /// Locks the directory while it is open.
     _lock: Option<FileLock>,
     index: RwLock<Index>,
-    /// Lock order: `scrub`, `upkeep`, `syncing` or `turn`, `head`, `index`.
+    /// Lock order: `scrub`, `upkeep`, `syncing` or `flushing`, `head`, `index`.
     head: Mutex<Head>,
-    turn: Mutex<Turn>,
+    /// Held during a flush.
+    flushing: Mutex<FlushState>,
     /// Held during a sync. Has the file `SYNCED`, unless the log is only read.
     syncing: Mutex<Option<Arc<dyn LogFile>>>,
     upkeep: Mutex<Work>,

@@ -162,7 +162,7 @@ impl Core {
             _lock: lock,
             index: RwLock::new(replay.index),
             head: Mutex::new(head),
-            turn: Mutex::default(),
+            flushing: Mutex::default(),
             syncing: Mutex::default(),
             upkeep: Mutex::default(),
             scrub: Mutex::default(),
