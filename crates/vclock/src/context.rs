@@ -117,11 +117,7 @@ impl<A: Ord + Clone> CausalContext<A> {
         if self.is_empty() {
             self.marks = None;
         } else if self.is_marked() {
-            self.change_marks(|marks| {
-                marks
-                    .standing
-                    .retain(|(dot, _)| dot.actor.borrow() != actor)
-            });
+            self.change_marks(|marks| marks.live.retain(|(dot, _)| dot.actor.borrow() != actor));
         }
         self.len() < before
     }

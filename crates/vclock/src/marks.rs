@@ -1,7 +1,8 @@
-//! Marks: what a context knows of its writes beside their dots.
+//! Marks: what a causal context records about its writes besides their dots.
 //!
-//! A dot can only name a write that has been seen. Marks also reach writes that have not: all before
-//! a time, or all attempts of one request. They merge like the dots, in any order.
+//! A dot can only name a write that has been seen. Marks also reach writes that have not: a *cut*
+//! replaces all writes before a time, and a replaced request takes all its *attempts* (its first
+//! execution and its retries) along. Marks merge like the dots, in any order.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,7 +11,8 @@ use core::cmp::Reverse;
 use crate::inline::InlineVec;
 use crate::{Actor, ActorId, Dot, Error, HybridTime, varint, wire};
 
-/// What a write says of itself. See [`Siblings::marked_delta`](crate::Siblings::marked_delta).
+/// Metadata of a write, for last-writer-wins, expiry and retries. See
+/// [`Siblings::marked_delta`](crate::Siblings::marked_delta).
 ///
 /// A mark lets a write replace values that it has not seen. Merge such states with `join_marked`,
 /// because plain `join` keeps the values that the marks should replace. A context remembers the 4
@@ -27,7 +29,7 @@ pub struct Mark {
     pub attempt: Option<Attempt>,
 }
 
-/// One execution of a request that its sender may repeat elsewhere.
+/// One execution of a request that its sender may retry elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(deny_unknown_fields))]
@@ -47,10 +49,10 @@ pub struct Attempt {
 impl Attempt {
     /// A context remembers so many of the latest requests whose values were replaced.
     pub const LATEST_MAX: usize = 4;
-    /// Beside them, it remembers so many of the latest that are known to have been repeated.
+    /// Beside them, it remembers so many of the latest that are known to have been retried.
     pub const RETRIES_MAX: usize = 16;
 
-    /// Creates an attempt that is not known to be a repeat.
+    /// Creates an attempt that is not known to be a retry.
     pub const fn new(id: u64, time: HybridTime, window_s: u64) -> Self {
         Self {
             id,
@@ -100,13 +102,13 @@ pub(crate) struct Marks<A = ActorId> {
     /// The latest expiry; `None` if a write had none, or no mark.
     pub(crate) expires_by_ms: Option<u64>,
     /// The attempts whose values are not known to be replaced, ascending by dot.
-    pub(crate) standing: InlineVec<(Dot<A>, Attempt), INLINE_STANDING>,
+    pub(crate) live: InlineVec<(Dot<A>, Attempt), INLINE_LIVE>,
     /// The requests whose values were replaced, ascending by id. The oldest are forgotten.
     pub(crate) replaced: InlineVec<Attempt, INLINE_REPLACED>,
 }
 
 /// While an overwrite is joined, each list has one attempt more than before and after.
-const INLINE_STANDING: usize = 2;
+const INLINE_LIVE: usize = 2;
 const INLINE_REPLACED: usize = Attempt::LATEST_MAX + 1;
 
 impl<A: Ord + Clone> Marks<A> {
@@ -115,14 +117,14 @@ impl<A: Ord + Clone> Marks<A> {
         Self {
             cut: None,
             expires_by_ms: None,
-            standing: InlineVec::new(),
+            live: InlineVec::new(),
             replaced: InlineVec::new(),
         }
     }
 
     /// Returns whether these are the marks of [`Self::new`].
     pub(crate) fn is_empty(&self) -> bool {
-        self.standing.is_empty()
+        self.live.is_empty()
             && self.replaced.is_empty()
             && self.cut.is_none()
             && self.expires_by_ms.is_none()
@@ -130,10 +132,8 @@ impl<A: Ord + Clone> Marks<A> {
 
     /// Returns the latest time of a write that is known.
     pub(crate) fn latest(&self) -> Option<HybridTime> {
-        let standing = self.standing.iter().map(|(_, attempt)| attempt);
-        let attempts = standing
-            .chain(self.replaced.iter())
-            .map(|attempt| attempt.time);
+        let live = self.live.iter().map(|(_, attempt)| attempt);
+        let attempts = live.chain(self.replaced.iter()).map(|attempt| attempt.time);
         attempts.chain(self.cut.as_ref().map(|cut| cut.0)).max()
     }
 
@@ -151,7 +151,7 @@ impl<A: Ord + Clone> Marks<A> {
         // request as replaced would remove this attempt's value too.
         let is_own = |seen: &Attempt| mark.attempt.is_some_and(|own| own.is_same_request(seen));
         let mut own = mark.attempt;
-        for (_, seen) in core::mem::take(&mut self.standing).iter() {
+        for (_, seen) in core::mem::take(&mut self.live).iter() {
             match &mut own {
                 Some(own) if is_own(seen) => own.is_retry = true,
                 _ => self.replace(seen),
@@ -159,7 +159,7 @@ impl<A: Ord + Clone> Marks<A> {
         }
         self.forget_oldest();
         if let Some(own) = own {
-            self.standing.push((dot.clone(), own));
+            self.live.push((dot.clone(), own));
         }
     }
 
@@ -168,20 +168,20 @@ impl<A: Ord + Clone> Marks<A> {
             self.cut.clone_from(&other.cut);
         }
         self.expires_by_ms = later(self.expires_by_ms, other.expires_by_ms);
-        for (dot, attempt) in other.standing.iter() {
-            match self.standing.binary_search_by_key(&dot, |(at, _)| at) {
-                Ok(at) => self.standing[at].1.merge(attempt),
-                Err(at) => self.standing.insert(at, (dot.clone(), *attempt)),
+        for (dot, attempt) in other.live.iter() {
+            match self.live.binary_search_by_key(&dot, |(at, _)| at) {
+                Ok(at) => self.live[at].1.merge(attempt),
+                Err(at) => self.live.insert(at, (dot.clone(), *attempt)),
             }
         }
         other.replaced.iter().for_each(|other| self.replace(other));
         self.forget_oldest();
     }
 
-    /// Notes that the request with this id was repeated.
+    /// Notes that the request with this id was retried.
     pub(crate) fn note_retry(&mut self, id: u64) {
-        let standing = self.standing.iter_mut().map(|(_, attempt)| attempt);
-        for attempt in standing.chain(self.replaced.iter_mut()) {
+        let live = self.live.iter_mut().map(|(_, attempt)| attempt);
+        for attempt in live.chain(self.replaced.iter_mut()) {
             attempt.is_retry |= attempt.id == id;
         }
     }
@@ -234,7 +234,7 @@ impl<A: Ord + Clone> Marks<A> {
     pub(crate) fn check(&self) -> Result<(), Error> {
         let rule = if self.replaced.len() > Attempt::LATEST_MAX + Attempt::RETRIES_MAX {
             "at most 20 replaced requests are kept"
-        } else if !self.standing.is_sorted_by(|(a, _), (b, _)| a < b)
+        } else if !self.live.is_sorted_by(|(a, _), (b, _)| a < b)
             || !self.replaced.is_sorted_by(|a, b| a.id < b.id)
         {
             "attempts must ascend"
@@ -248,13 +248,13 @@ impl<A: Ord + Clone> Marks<A> {
 
     /// Upper bound of the encoded size, with dots of [`ActorId`].
     pub(crate) fn encoded_bytes_max(&self) -> usize {
-        70 + 56 * self.standing.len() + 26 * self.replaced.len()
+        70 + 56 * self.live.len() + 26 * self.replaced.len()
     }
 }
 
 /// Format: `[flags]`, then the cut's time (8 bytes LE) and dot and the expiry (varint), each if set;
-/// the count of standing attempts, each after its dot; the count of replaced ones, and these. An
-/// attempt is `[id, 8 bytes LE][time, 8 bytes LE][twice the window, plus 1 for a repeat, varint]`.
+/// the count of live attempts, each after its dot; the count of replaced ones, and these. An
+/// attempt is `[id, 8 bytes LE][time, 8 bytes LE][twice the window, plus 1 for a retry, varint]`.
 impl<A: Actor> Marks<A> {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
@@ -266,9 +266,9 @@ impl<A: Actor> Marks<A> {
         if let Some(expires_by_ms) = self.expires_by_ms {
             varint::put(out, expires_by_ms);
         }
-        varint::put(out, self.standing.len() as u64);
+        varint::put(out, self.live.len() as u64);
         let mut previous = None;
-        for (dot, attempt) in self.standing.iter() {
+        for (dot, attempt) in self.live.iter() {
             dot.encode_after(previous, out);
             attempt.encode(out);
             previous = Some(dot);
@@ -291,8 +291,8 @@ impl<A: Actor> Marks<A> {
         }
 
         for _ in 0..wire::take_count(input)? {
-            let dot = Dot::decode_after(marks.standing.last().map(|(dot, _)| dot), input)?;
-            marks.standing.push((dot, Attempt::decode(input)?));
+            let dot = Dot::decode_after(marks.live.last().map(|(dot, _)| dot), input)?;
+            marks.live.push((dot, Attempt::decode(input)?));
         }
         for _ in 0..wire::take_count(input)? {
             marks.replaced.push(Attempt::decode(input)?);
@@ -366,7 +366,7 @@ mod tests {
     fn the_format_is_stable() {
         let golden = [
             &b"\x03\x01\0\0\0\0\0\0\0\x02\x03\x04"[..], // flags, cut, expiry
-            b"\x01\x05\x06\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x12", // standing
+            b"\x01\x05\x06\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x12", // live
             b"\x01\x0a\0\0\0\0\0\0\0\x0b\0\0\0\0\0\0\0\x19", // replaced
         ]
         .concat();
@@ -375,7 +375,7 @@ mod tests {
         marks.cut = Some((HybridTime(1), Dot::new(2, 3)));
         marks.expires_by_ms = Some(4);
         marks
-            .standing
+            .live
             .push((Dot::new(5, 6), Attempt::new(7, HybridTime(8), 9)));
         marks.replaced.push(Attempt {
             is_retry: true,

@@ -54,7 +54,7 @@ impl<A: Ord + Clone> CausalContext<A> {
     /// Takes the marks that were read with the dots.
     #[inline]
     pub(crate) fn attach_marks(&mut self, marks: Box<Marks<A>>) -> Result<(), Error> {
-        if self.is_empty() || !marks.standing.iter().all(|(dot, _)| self.covers(dot)) {
+        if self.is_empty() || !marks.live.iter().all(|(dot, _)| self.covers(dot)) {
             return Err(Error::NotCanonical {
                 field: Format::Context.name(),
                 rule: "marks must belong to its dots",
@@ -68,7 +68,7 @@ impl<A: Ord + Clone> CausalContext<A> {
     pub(crate) fn with_marks_of(mut self, whole: &Self) -> Self {
         if let Some(marks) = whole.marks().filter(|_| !self.is_empty()) {
             let mut marks = marks.clone();
-            marks.standing.retain(|(dot, _)| self.covers(dot));
+            marks.live.retain(|(dot, _)| self.covers(dot));
             self.change_marks(|own| *own = marks);
         }
         self

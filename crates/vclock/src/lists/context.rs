@@ -35,6 +35,7 @@ struct ContextFields<V, A> {
 struct MarksFields<A> {
     cut: Option<(HybridTime, Dot<A>)>,
     expires_by_ms: Option<u64>,
+    /// The live attempts. The name of this field is part of the serialized form.
     standing: Vec<(Dot<A>, Attempt)>,
     replaced: Vec<Attempt>,
 }
@@ -58,7 +59,7 @@ impl<A: Ord + Clone + Serialize> Serialize for Listed<&CausalContext<A>> {
             fields.marks = Some(MarksFields {
                 cut: marks.cut.clone(),
                 expires_by_ms: marks.expires_by_ms,
-                standing: marks.standing.to_vec(),
+                standing: marks.live.to_vec(),
                 replaced: marks.replaced.to_vec(),
             });
         }
@@ -89,7 +90,7 @@ impl<A: Ord + Clone> ContextFields<Listed<VersionVector<A>>, A> {
             let marks = Box::new(Marks {
                 cut: fields.cut,
                 expires_by_ms: fields.expires_by_ms,
-                standing: inline(fields.standing),
+                live: inline(fields.standing),
                 replaced: inline(fields.replaced),
             });
             marks.check()?;
