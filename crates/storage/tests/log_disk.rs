@@ -1,4 +1,4 @@
-//! The log engine on a disk that loses files, fails a sync once, is slow, or runs out of room and
+//! The log engine on a disk that loses files, fails a sync once, is slow, or runs out of space and
 //! descriptors. Each planted bug breaks a promise that holds without it.
 #![allow(clippy::unwrap_used)]
 

@@ -1,19 +1,19 @@
 /// How much of a nearly full disk a [`Batch`](super::Batch) may take. The least claim comes first.
 ///
 /// Deleting is writing, so an engine keeps a reserve, its `free_space_bytes_min`. Each kind of
-/// batch leaves room for the next, which ends what it began: a tombstone is confirmed, and then
-/// deleted.
+/// batch leaves free space for the next stage of a delete: a tombstone is written, then confirmed,
+/// and then deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Claim {
     /// Adds or changes data. Leaves the whole reserve.
     #[default]
     Write,
-    /// Deletes values, but may take more room than it frees. Leaves half of the reserve.
+    /// Deletes values, but may take more space than it frees. Leaves half of the reserve.
     Tombstone,
     /// Prepares a deletion, and adds a few bytes at most. Leaves 7/16 of the reserve.
     Preparation,
-    /// Frees more room than it takes, once the engine has compacted. Leaves 5/16 of the reserve,
+    /// Frees more space than it takes, once the engine has compacted. Leaves 5/16 of the reserve,
     /// which that compaction needs.
     Deletion,
     /// Has only entries of [`Family::META`](super::Family::META). They are small and always

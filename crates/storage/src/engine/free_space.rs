@@ -49,7 +49,7 @@ impl FreeSpaceGuard {
         }
     }
 
-    /// Declares that the room for compaction grows with the data, up to so many bytes.
+    /// Declares that the space needed for compaction grows with the data, up to so many bytes.
     #[cfg(feature = "rocksdb")]
     pub(super) fn compacting_up_to(self, compaction_bytes_max: u64) -> Self {
         Self {
@@ -126,7 +126,7 @@ impl FreeSpaceGuard {
     /// Refuses a large batch that does not fit behind the `unwritten` bytes of earlier ones. It
     /// would hold up all later batches. Even a delete can be large, since it writes the remaining
     /// siblings again. On a full disk small batches count together, or a burst of them would take
-    /// the room that compaction needs.
+    /// the free space that compaction needs.
     pub(super) fn check_fit(&self, batch: &Batch, bytes: usize, unwritten: usize) -> Result<()> {
         let is_burst = unwritten > 0 && self.full.load(Ordering::Relaxed);
         if (bytes as u64) < CHECK_EVERY_BYTES && !is_burst {

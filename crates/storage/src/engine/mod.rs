@@ -69,7 +69,7 @@ pub struct DiskSpace {
     pub free_bytes: u64,
     /// The part of them that writes can use. The engine keeps the rest in reserve.
     pub free_space_bytes: u64,
-    /// The bytes that must be freed before there is any room.
+    /// The bytes that must be freed before there is any free space for writes.
     missing_bytes: u64,
     /// Whether enough of the reserve is left for a [loan](crate::ObjectStore::lend_reserve).
     pub can_lend: bool,

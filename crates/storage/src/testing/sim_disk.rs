@@ -43,7 +43,7 @@ struct State {
     works_for: Option<u64>,
     /// Whether the next sync of unsynced changes of a file fails.
     fails_next_sync: bool,
-    room: u64,
+    capacity_bytes: u64,
     open_files_max: usize,
     calls: u64,
     reads: u64,
@@ -200,7 +200,7 @@ impl SimDisk {
 
     /// Limits the total size of the files.
     pub fn set_free_space(&self, bytes: u64) {
-        self.0.lock().room = bytes;
+        self.0.lock().capacity_bytes = bytes;
     }
 
     /// Returns the total size of the files in bytes.
@@ -236,7 +236,7 @@ impl SimDisk {
         let mut state = self.0.lock();
         state.power_for = None;
         state.works_for = None;
-        state.room = u64::MAX;
+        state.capacity_bytes = u64::MAX;
         state.fails_next_sync = false;
         state.open_files_max = usize::MAX;
     }
@@ -369,7 +369,7 @@ impl State {
             power_for: None,
             works_for: None,
             fails_next_sync: false,
-            room: u64::MAX,
+            capacity_bytes: u64::MAX,
             open_files_max: usize::MAX,
             calls: 0,
             reads: 0,
@@ -555,7 +555,7 @@ impl Files for SimDisk {
 
     fn free_bytes(&self) -> Option<u64> {
         let state = self.0.lock();
-        Some(state.room.saturating_sub(state.used()))
+        Some(state.capacity_bytes.saturating_sub(state.used()))
     }
 
     fn link(&self, _: &str, _: &Path) -> io::Result<()> {
@@ -602,7 +602,7 @@ impl LogFile for SimFile {
         let (mut state, fate) = self.disk.attempt()?;
         let length = state.files[self.file].bytes.len() as u64;
         let growth = (offset + bytes.len() as u64).saturating_sub(length);
-        if state.used() + growth > state.room {
+        if state.used() + growth > state.capacity_bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let written = match fate {

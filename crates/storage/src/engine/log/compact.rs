@@ -42,7 +42,7 @@ impl Core {
         if self.has_lost && self.counters.written.load(Ordering::Relaxed) == 0 {
             return Ok(false);
         }
-        // Records that wait for room on the disk are written first, or copies would pile up behind
+        // Records that wait for free disk space are written first, or copies would pile up behind
         // them.
         if self.head.lock().in_flight.is_some() {
             self.flush()?;

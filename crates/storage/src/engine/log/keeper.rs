@@ -75,7 +75,7 @@ impl Core {
             (false, false) => Ok(()),
         };
         let indexed = marked.and_then(|()| self.write_indexes());
-        // Compaction runs even if the index files have failed, since it may make room for them.
+        // Compaction runs even if the index files have failed, since it may free space for them.
         match self.compact(&mut work.compaction) {
             Ok(false) => indexed.map(|()| false),
             compacted => compacted,

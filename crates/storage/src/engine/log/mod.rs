@@ -260,8 +260,8 @@ impl Engine for LogEngine {
     }
 
     fn check_space_for(&self, claim: Claim) -> Result<()> {
-        let room = self.core.free_space.check_claim(claim);
-        room.inspect_err(|_| self.wake_keeper())
+        let checked = self.core.free_space.check_claim(claim);
+        checked.inspect_err(|_| self.wake_keeper())
     }
 
     fn checkpoint(&self, path: &Path) -> Result<()> {

@@ -43,7 +43,7 @@ pub(super) enum Choice {
     Retire,
     /// Copy the live data of this segment.
     Empty(u32),
-    /// Compaction is due, but the disk has no room for the live data of this segment.
+    /// Compaction is due, but the disk lacks the free space for the live data of this segment.
     NoSpaceFor(u32),
 }
 
@@ -69,11 +69,12 @@ const SMALL_SEGMENTS_MAX: usize = 16;
 const SMALL_BYTES: u64 = 256 << 10;
 
 impl LogStats {
-    /// Bytes of dead data beyond what the log may have. Dead data may take half of the room that is
-    /// left for data, so compaction works harder as the disk fills.
+    /// Bytes of dead data beyond what the log may have. Dead data may take half of the space that
+    /// is left for data, so compaction works harder as the disk fills.
     pub(super) fn excess_bytes(&self) -> u64 {
         let usual = (self.live_bytes * GARBAGE_PERCENT / 100).max(self.segment_bytes);
-        self.garbage_bytes().saturating_sub(usual.min(self.room()))
+        self.garbage_bytes()
+            .saturating_sub(usual.min(self.free_beyond_reserve()))
     }
 
     /// Returns whether compaction must not pause.
@@ -87,7 +88,7 @@ impl LogStats {
         let is_due = self.excess_bytes() > 0;
         let next = self.next(is_due);
         // Segments are retired early only if compaction cannot go on otherwise. Each retirement
-        // writes a manifest, which could take more room than one segment frees.
+        // writes a manifest, which could take more space than one segment frees.
         let is_needed = is_due && next.is_none_or(|segment| !self.fits(segment));
         let is_first = self.is_in_order && self.retirable().next().is_some();
         let factor = if is_needed { 1 } else { RETIRE_FACTOR };
@@ -155,12 +156,12 @@ impl LogStats {
         self.bytes.saturating_sub(self.live_bytes)
     }
 
-    fn room(&self) -> u64 {
+    fn free_beyond_reserve(&self) -> u64 {
         self.free_bytes.saturating_sub(self.reserve_bytes)
     }
 
     fn is_short(&self) -> bool {
-        self.garbage_bytes() > self.room()
+        self.garbage_bytes() > self.free_beyond_reserve()
     }
 }
 

@@ -155,7 +155,7 @@ pub(super) fn write_index(files: &dyn Files, number: u32, steps: &[u8]) -> io::R
         .and_then(|()| file.write_at(steps, head.len() as u64))
         .and_then(|()| file.sync());
     if written.is_err() {
-        // It may have taken the last room of the disk. Otherwise the next opening deletes it.
+        // It may have taken the last free space of the disk. Otherwise the next opening deletes it.
         let _ = files.remove(&draft);
     }
     written.and_then(|()| files.rename(&draft, &name))

@@ -1,8 +1,8 @@
-//! Frees the room of deleted data while the disk is full, and the memory of old write buffers.
+//! Frees the space of deleted data while the disk is full, and the memory of old write buffers.
 //!
 //! RocksDB flushes and compacts when enough is written. On a full disk nothing is, so deleted data
 //! would stay in its log and tables. A compaction also writes its tables before it deletes the old
-//! ones, so writes must stop while there is still room for one.
+//! ones, so writes must stop while there is still enough free space for one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -118,7 +118,7 @@ impl Work {
         let needed = buffers + tables.min(compaction);
         let guard = &self.free_space;
         guard.compaction_bytes.store(needed, Ordering::Relaxed);
-        // A flush that finds no room would stop all writes, also the deletes.
+        // A flush that finds no free space would stop all writes, also the deletes.
         if self.written.load(Ordering::Relaxed) >= WORTH_BYTES
             && guard.check_disk().is_err()
             && guard.free_bytes() > buffers.saturating_add(guard.bytes_min / 8)

@@ -38,9 +38,9 @@ pub struct RocksOptions {
     pub background_bytes_per_sec_max: u64,
     /// Free disk space in bytes below which writes fail with
     /// [`Error::DiskFull`](crate::Error::DiskFull), except those with a [`Claim`](crate::Claim) on
-    /// this reserve. Writes also leave room for a flush and a compaction: the size of the write
-    /// buffers, and that of the tables up to 2 GiB, or of a merge of level 0 if that is more. After
-    /// filling the disk completely RocksDB may need a restart. Default 64 MiB.
+    /// this reserve. Writes also leave free space for a flush and a compaction: the size of the
+    /// write buffers, and that of the tables up to 2 GiB, or of a merge of level 0 if that is more.
+    /// After filling the disk completely RocksDB may need a restart. Default 64 MiB.
     pub free_space_bytes_min: u64,
     /// Greatest number of open tables; further ones are opened when they are read. The default
     /// `None` keeps all open: reads are faster, but the process must be allowed to open that many
@@ -180,8 +180,9 @@ fn gains_by_filter(name: &str) -> bool {
 }
 
 fn database(options: &RocksOptions, write_buffers: &WriteBufferManager) -> Options {
-    // By default RocksDB claims the room for a whole log or table when it creates the file, which
-    // can exceed the reserve of the disk. That option has no setter, and a test checks its effect.
+    // By default RocksDB allocates the space for a whole log or table when it creates the file,
+    // which can exceed the reserve of the disk. That option has no setter, and a test checks its
+    // effect.
     let without_claims = Options::default().get_options_from_string("allow_fallocate=false");
     let mut database = without_claims.unwrap_or_default();
     database.create_if_missing(true);

@@ -114,7 +114,7 @@ impl GroupCommit {
         &self.shared.engine
     }
 
-    /// Refuses a batch for which a disk that was full still has no room. Unlike a failed
+    /// Refuses a batch for which a disk that was full still has no free space. Unlike a failed
     /// [`write`](Self::write), this leaves no doubt that nothing was written.
     pub(crate) fn admit(&self, batch: &Batch) -> Result<()> {
         if !self.shared.full.load(Ordering::Relaxed) {
@@ -129,7 +129,8 @@ impl GroupCommit {
         self.shared.refuse_if_poisoned()?;
         let written = self.shared.engine.write(batch);
         let was_full = self.shared.full.load(Ordering::Relaxed);
-        // A success does not show that there is room again, since deletes succeed on a full disk.
+        // A success does not show that there is free space again, since deletes succeed on a full
+        // disk.
         let full = matches!(written, Err(Error::DiskFull { .. }))
             || (was_full && self.shared.engine.check_room().is_err());
         if full != was_full {

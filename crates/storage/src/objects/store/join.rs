@@ -83,7 +83,7 @@ impl ObjectStore {
     ///
     /// # Errors
     /// As those of [`join`](Self::join). The batches before the failed one are written then, and
-    /// without disk space or memory also the other deletes, since they make room.
+    /// without disk space or memory also the other deletes, since they free both.
     pub fn join_all<'a, I: Into<Incoming<'a>>>(
         &self,
         entries: impl IntoIterator<Item = (&'a ObjectKey, I)>,

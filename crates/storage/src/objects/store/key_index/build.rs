@@ -135,7 +135,7 @@ impl ObjectStore {
         Ok(())
     }
 
-    /// Asks for room first, so that a full disk causes no failed write.
+    /// Checks the free space first, so that a full disk causes no failed write.
     fn write_unless_full(&self, batch: Batch) -> Result<()> {
         self.sync.admit(&batch)?;
         self.write(batch).map(drop)
