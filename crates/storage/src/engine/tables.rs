@@ -6,8 +6,8 @@ use super::cow::CowMap;
 use super::{Batch, Entries, Family, KeyRange, Op, Snapshot};
 use crate::{Error, Result};
 
-/// All families of an engine in memory. Maps each key to its value, or to the place of its value. A
-/// clone is a snapshot and costs O(families).
+/// All families of an engine in memory. Maps each key to its value, or to the extent of its value
+/// in a file. A clone is a snapshot and costs O(families).
 #[derive(Clone)]
 pub(super) struct Tables<V = Bytes> {
     /// Sorted. They are few, and a search for an equal name mostly compares only lengths.

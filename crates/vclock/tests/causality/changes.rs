@@ -201,10 +201,10 @@ fn one_edit_among_500_values_takes_few_bytes() {
     let edited = Dot::new(7, 250).into();
     source.join(Siblings::delta(Dot::new(7, 501), 42, &edited));
 
-    let mut question = Vec::new();
-    asker.context().encode(&mut question);
+    let mut request = Vec::new();
+    asker.context().encode(&mut request);
     let answer = source.changes_since(asker.context());
-    assert_eq!(question.len(), 6);
+    assert_eq!(request.len(), 6);
     assert_eq!(bytes_of(&answer).len(), 21);
 
     assert_eq!(asker.join_changes(answer), Ok(true));

@@ -1,4 +1,4 @@
-//! In-memory index of all keys, with the places of their values.
+//! In-memory index of all keys, with the extents of their values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! A log-structured engine in pure Rust, like Bitcask: the values are in a log on disk, and an
 //! index of all keys is in memory.
 //!
-//! Each batch is one `record` at the end of the log. The index maps each key to the place of its
-//! newest value. The values stay on disk, where the operating system caches them. The index is a
-//! copy-on-write tree, so a snapshot is a clone of it.
+//! Each batch is one `record` at the end of the log. The index maps each key to the extent of its
+//! newest value: its file, offset and length. The values stay on disk, where the operating system
+//! caches them. The index is a copy-on-write tree, so a snapshot is a clone of it.
 //!
 //! ```text
 //!  log-0000000003  log-0000000007  log-0000000008        segments, the oldest first

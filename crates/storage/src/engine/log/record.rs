@@ -6,7 +6,7 @@
 //! | 4 | CRC-32C of the record's position and of everything that follows, except the values |
 //! | 4 | length of the steps |
 //! | 4 | length of the values |
-//! | | the [steps](super::step): operations with their keys, and the place of their values |
+//! | | the [steps](super::step): operations with their keys, and the extents of their values |
 //! | | the values |
 //!
 //! Numbers are little-endian. The steps have everything but the values, so the index file of a

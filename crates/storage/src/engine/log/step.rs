@@ -13,7 +13,7 @@
 use super::position::Position;
 use crate::engine::Op;
 
-/// One entry of a record. `V` is the value of a put: its place if it is read, its content if it is
+/// One entry of a record. `V` is the value of a put: its extent if it is read, its content if it is
 /// written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step<'a, V = Extent> {
@@ -59,7 +59,7 @@ pub(super) enum Content<'a> {
     LostIn(u32),
 }
 
-/// Place of a value.
+/// Where a value is in the log: segment, offset and length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Extent {
     pub(super) at: Position,

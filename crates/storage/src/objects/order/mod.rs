@@ -22,7 +22,7 @@ pub struct WriteOrder {
     /// The write takes the place of the value with this time, which its context must cover. It is
     /// then earlier than all that is later than that value.
     pub place_of: Option<HybridTime>,
-    /// The request, if it may be repeated. Its time is that of the value.
+    /// The request, if it may be retried. Its time is that of the value.
     pub attempt: Option<Attempt>,
 }
 
@@ -77,7 +77,7 @@ impl WriteOrder {
             mark.attempt.iter_mut().for_each(|own| own.is_retry = true);
         } else if self.last_writer && self.place_of.is_none() {
             seen.to_mut().merge(record.context());
-            // The request of a repeat may have taken effect earlier, and been replaced since. So it
+            // A retried request may have taken effect earlier, and been replaced since. So it
             // only hides the values that its coordinator does not have.
             let is_retry = self.attempt.is_some_and(|attempt| attempt.is_retry);
             let cuts = !is_retry && !planted::is("cut-left-out");

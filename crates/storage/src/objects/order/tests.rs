@@ -140,7 +140,7 @@ fn first(id: u64) -> WriteOrder {
     attempt(id, false, WriteOrder::default())
 }
 
-fn repeat(id: u64) -> WriteOrder {
+fn retry(id: u64) -> WriteOrder {
     attempt(id, true, WriteOrder::default())
 }
 
@@ -311,9 +311,9 @@ fn a_record_remembers_the_stated_number_of_requests() {
     };
     assert!(!comes_back(first, first, Attempt::LATEST_MAX - 1));
     assert!(comes_back(first, first, Attempt::LATEST_MAX));
-    assert!(!comes_back(repeat, first, 1_000));
-    assert!(!comes_back(repeat, repeat, Attempt::RETRIES_MAX - 1));
-    assert!(comes_back(repeat, repeat, Attempt::RETRIES_MAX));
+    assert!(!comes_back(retry, first, 1_000));
+    assert!(!comes_back(retry, retry, Attempt::RETRIES_MAX - 1));
+    assert!(comes_back(retry, retry, Attempt::RETRIES_MAX));
 }
 
 #[test]

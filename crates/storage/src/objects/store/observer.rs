@@ -2,7 +2,7 @@ use dynamokv_ring::{Token, TokenRange};
 
 use crate::{ObjectKey, StateHash, Usage};
 
-/// Is told about every change of a record when it becomes visible, for example to update hash
+/// Is told about every change of a record when it becomes visible, for example to update Merkle
 /// trees.
 ///
 /// Each call is made under the lock of the key, so the changes of one key arrive in order. Changes

@@ -45,34 +45,34 @@ proptest! {
         };
         let store = ObjectStore::open(Arc::new(disk()), limited).unwrap();
         let key = key("k");
-        let mut standing: BTreeMap<Dot, usize> = BTreeMap::new();
+        let mut live: BTreeMap<Dot, usize> = BTreeMap::new();
         for (nth, step) in steps.into_iter().enumerate() {
             let (bytes, seen) = match step {
                 Step::Join { bytes } => {
                     let delta = foreign_delta(5, nth as u64 + 1, &"x".repeat(bytes), &CausalContext::new());
                     let joined = store.join(&key, &delta, |_| {}).unwrap();
                     prop_assert!(joined.changed, "joins never refuse");
-                    standing.extend(sizes(&delta));
+                    live.extend(sizes(&delta));
                     continue;
                 }
                 Step::Put { bytes, seen } => (bytes, seen),
             };
             let is_seen = |at: usize| seen >> (at % 16) & 1 == 1;
-            let dots = standing.keys().enumerate();
+            let dots = live.keys().enumerate();
             let context: CausalContext = dots.filter(|(at, _)| is_seen(*at)).map(|(_, dot)| *dot).collect();
-            let mut left = standing.clone();
+            let mut left = live.clone();
             left.retain(|dot, _| !context.covers(dot));
             let after = left.values().sum::<usize>() + bytes.unwrap_or(0);
-            let before = standing.values().sum::<usize>();
+            let before = live.values().sum::<usize>();
             let is_too_large = after > BYTES_MAX && after > before;
-            let is_too_many = left.len() + 1 > SIBLINGS_MAX && left.len() + 1 > standing.len();
+            let is_too_many = left.len() + 1 > SIBLINGS_MAX && left.len() + 1 > live.len();
 
             let value = bytes.map_or_else(|| Value::tombstone(HybridTime(1)), |bytes| value(&"x".repeat(bytes)));
             match store.put(&key, value, &context, |_| {}) {
                 Ok(applied) => {
                     prop_assert!(!is_too_large && !is_too_many);
                     left.insert(applied.dot, bytes.unwrap_or(0));
-                    standing = left;
+                    live = left;
                 }
                 Err(Error::TooManySiblings { .. }) => prop_assert!(is_too_many),
                 Err(Error::SiblingsTooLarge { bytes, limit, .. }) => {
@@ -82,7 +82,7 @@ proptest! {
                 Err(error) => return Err(TestCaseError::fail(error.to_string())),
             }
             let state = store.get(&key).unwrap().unwrap_or_default();
-            prop_assert_eq!(&sizes(&state), &standing);
+            prop_assert_eq!(&sizes(&state), &live);
         }
     }
 }
