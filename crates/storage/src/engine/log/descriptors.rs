@@ -1,4 +1,4 @@
-//! Limits the number of open segments.
+//! Limits the file descriptors that segments hold, by closing the files that were opened first.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,4 +1,6 @@
-//! In-memory index of all keys, with the extents of their values.
+//! The index of all keys, in memory. It maps each key to the *extent* of its value: where that is
+//! in the log. It changes by the [steps](super::step) of each record, which are its operations
+//! without their values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +32,7 @@ pub(super) struct View {
 /// A put that could not be read.
 pub(super) struct Damaged {
     pub(super) loss: Loss,
-    /// Whether a later read may work.
+    /// Whether the failure may be temporary, so that a later read may work.
     pub(super) may_pass: bool,
 }
 
@@ -62,11 +64,11 @@ impl Index {
             Step::Put { family, key, value } => return self.put(family, key, value),
             Step::Delete { family, key } => {
                 let old = tables.table_mut(family)?.remove(key)?;
-                self.take_off(key, old);
+                self.mark_dead(key, old);
             }
             Step::DeleteRange { family, start, end } => {
                 for (key, old) in tables.table_mut(family)?.remove_range(start, end) {
-                    self.take_off(&key, old);
+                    self.mark_dead(&key, old);
                 }
             }
             Step::Mark { .. } | Step::End | Step::Loss | Step::Manifest(_) | Step::Format => {}
@@ -84,17 +86,17 @@ impl Index {
         if value.lost_in().is_some() {
             self.note_damage(family, key, value, &Fault::Lost);
         }
-        old.inspect(|old| self.take_off(key, *old))
+        old.inspect(|old| self.mark_dead(key, *old))
     }
 
     /// Counts a put that is known to be dead.
     pub(super) fn skip(&mut self, key: &[u8], value: Extent) {
         self.usage.add(key, value);
-        self.usage.take_off(key, value);
+        self.usage.mark_dead(key, value);
     }
 
-    fn take_off(&mut self, key: &[u8], value: Extent) {
-        self.usage.take_off(key, value);
+    fn mark_dead(&mut self, key: &[u8], value: Extent) {
+        self.usage.mark_dead(key, value);
         self.clear_damage(value);
     }
 

@@ -1,4 +1,8 @@
-//! Background work of the engine, and the thread that runs it.
+//! The background work of the log engine (*upkeep*), and the thread that runs it (the *keeper*).
+//!
+//! Upkeep writes the marks and index files that [`append`](super::append) describes, and it
+//! [compacts](super::compact). It runs in short steps. The log is *quiet* once it has had no write
+//! for [`QUIET`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -68,6 +72,7 @@ impl Core {
             return Ok(true);
         }
         work.steps_first = self.head.lock().unindexed_bytes() / BYTES_PER_STEP;
+        // Compaction takes only complete segments, so a damaged newest segment is completed early.
         let is_condemned = self.head.lock().segment.is_condemned();
         let marked = match (is_condemned, is_quiet) {
             (true, _) => self.complete_segment(),

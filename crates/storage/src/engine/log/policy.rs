@@ -1,4 +1,9 @@
 //! Decides what compaction does next, from the sizes of the segments alone.
+//!
+//! Compaction *empties* a segment by copying its live values to the end of the log, and later
+//! *retires* it by deleting its files. *Garbage* is all of the log that is not live. A *condemned*
+//! segment has a damaged or missing file, and is emptied even if that frees nothing. The *reserve*
+//! is the disk space that ordinary writes must leave free.
 
 use crate::engine::Claim;
 
@@ -110,6 +115,8 @@ impl LogStats {
         reached.filter(is_empty)
     }
 
+    /// Returns the segment to empty next: a condemned one, else the one with the least share of
+    /// live data, else one of too many small ones. Those whose copies fit on the disk come first.
     fn next(&self, is_due: bool) -> Option<&Candidate> {
         let alive = self.candidates.iter();
         let alive = alive.filter(|segment| segment.live_puts > 0 && !segment.is_unreadable);
@@ -132,6 +139,7 @@ impl LogStats {
         if !self.is_in_order {
             return best;
         }
+        // Segments must go in order, so the oldest is emptied even if another would gain more.
         let has_empty = self.candidates.iter().any(|segment| segment.live_puts == 0);
         let oldest = self.candidates.first();
         oldest.filter(|_| best.is_some() || (is_due && has_empty))
@@ -146,7 +154,7 @@ impl LogStats {
         }
     }
 
-    /// The copies need an index file too.
+    /// Returns whether the disk has space for the copies of a segment, and for their index file.
     fn fits(&self, segment: &Candidate) -> bool {
         let steps = (FRAMING_BYTES * u64::from(segment.live_puts)).min(segment.live_bytes);
         segment.live_bytes + steps + self.retire_bytes <= self.free_bytes
@@ -166,7 +174,8 @@ impl LogStats {
 }
 
 impl Candidate {
-    /// A segment without dead puts gains only if most of it is deletions.
+    /// Returns whether emptying the segment frees enough. One without dead puts gains only if most
+    /// of it is deletions.
     fn gains(&self, gain_min: u64) -> bool {
         if self.live_puts == self.puts {
             return self.bytes > 2 * (self.live_bytes + FRAMING_BYTES * u64::from(self.puts));

@@ -1,4 +1,5 @@
-//! Reads the log in a directory without changing anything.
+//! Recovery: reads the log in a directory without changing anything. Segments, index files and
+//! marks are defined in [`append`](super::append), and manifests in [`usage`].
 //!
 //! Segments with an index file were synced completely. Later ones are read record by record. Their
 //! newest mark and the file `SYNCED` tell how far the log was synced. Damage before that point is a
@@ -20,7 +21,7 @@ use super::scan::Scan;
 use super::segment::{self, Segment};
 use super::step::{Step, Steps};
 use super::synced;
-use super::usage::{self, Dead};
+use super::usage::{self, DeadPuts};
 use crate::engine::Family;
 
 /// Number of a new log's first segment.
@@ -146,8 +147,8 @@ impl Found {
             Step::Manifest(manifest) => Some(manifest),
             _ => None,
         });
-        let earlier: Vec<(u32, Option<Dead<'_>>)> = match manifests.last() {
-            Some(manifest) => usage::listed(manifest)
+        let earlier: Vec<(u32, Option<DeadPuts<'_>>)> = match manifests.last() {
+            Some(manifest) => usage::read_manifest(manifest)
                 .map(|(number, dead)| (number, Some(dead)))
                 .collect(),
             None if oldest.has_holes() => present.map(|number| (number, None)).collect(),
@@ -163,7 +164,7 @@ impl Found {
         &mut self,
         files: &dyn Files,
         source: Source,
-        dead: Option<Dead<'_>>,
+        dead: Option<DeadPuts<'_>>,
     ) -> io::Result<()> {
         let number = source.number();
         let length = match &source {

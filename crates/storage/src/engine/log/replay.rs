@@ -1,4 +1,8 @@
-//! Builds the index from the steps of the segments, and collects what is lost.
+//! Rebuilds the index of keys when the log is opened, and collects what is lost.
+//!
+//! It applies the [steps](super::step) of each segment in order: the operations without their
+//! values. Damage has two forms. An *unreadable* value has a known key. A *hole* is a part of a
+//! segment whose steps are gone too, so its keys are unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,7 +15,7 @@ use super::index::Index;
 use super::scan::Scan;
 use super::segment;
 use super::step::{Extent, Step, Steps};
-use super::usage::Dead;
+use super::usage::DeadPuts;
 use crate::engine::{Family, Loss};
 use crate::planted;
 
@@ -124,13 +128,18 @@ impl Replay {
     }
 
     /// Applies the next segment, whose file has this `length`. `dead` is what a manifest says of it.
-    pub(super) fn apply(&mut self, source: &Source, length: Option<u32>, dead: Option<Dead<'_>>) {
+    pub(super) fn apply(
+        &mut self,
+        source: &Source,
+        length: Option<u32>,
+        dead: Option<DeadPuts<'_>>,
+    ) {
         // The manifest names puts by their numbers, which are reliable only below `counted`.
         let counted = match source {
             Source::Scan(scan) if source.has_holes() => self.report_holes(scan),
             // Earlier releases left the puts of damaged values out of an index file.
             Source::Scan(scan)
-                if dead.is_some_and(|dead| scan.steps().puts().count() != dead.of as usize) =>
+                if dead.is_some_and(|dead| scan.steps().puts().count() != dead.puts as usize) =>
             {
                 self.report(scan.number, "is damaged, and so is its index file");
                 0
@@ -141,7 +150,7 @@ impl Replay {
         for step in source.steps().flatten() {
             match step {
                 Step::Put { key, value, .. }
-                    if value.nth < counted && dead.is_some_and(|dead| dead.has(value)) =>
+                    if value.nth < counted && dead.is_some_and(|dead| dead.contains(value)) =>
                 {
                     self.index.skip(key, value);
                 }

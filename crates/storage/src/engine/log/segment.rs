@@ -1,4 +1,8 @@
-//! Files of the log: segments, each with an index file once it is complete.
+//! The files of the log. A *segment* is one numbered file of records. Once it is complete, it gets
+//! an *index file* with its [steps](super::step), which recovery reads instead of the segment.
+//!
+//! A segment is *condemned* if its file is damaged or missing, and *retired* once compaction has
+//! given it up.
 
 use std::io;
 use std::sync::Arc;

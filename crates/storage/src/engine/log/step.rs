@@ -1,4 +1,5 @@
-//! Steps: the entries of a record, without their values.
+//! The encoding of *steps*. A step is one entry of a record in the log: a put without its value, a
+//! delete, or a note for recovery.
 //!
 //! A step begins with its kind, in one byte. A change of a key has two encodings:
 //!

@@ -34,14 +34,15 @@ pub(super) struct Pending {
     lists: Mutex<Lists>,
     /// The number of puts, which spares readers the lock while nothing is written.
     count: AtomicUsize,
-    /// Held while puts are passed on.
-    turn: Mutex<()>,
+    /// Held while puts are passed to RocksDB, so that they arrive in order.
+    passing: Mutex<()>,
 }
 
 #[derive(Default)]
 struct Lists {
     /// The puts that are being passed on, or that RocksDB has refused. Writers go on meanwhile.
-    leaving: Option<Arc<List>>,
+    in_flight: Option<Arc<List>>,
+    /// The list to which writers add.
     open: List,
 }
 
@@ -55,12 +56,12 @@ struct List {
 
 impl Lists {
     fn oldest_first(&self) -> impl DoubleEndedIterator<Item = &List> {
-        self.leaving.as_deref().into_iter().chain([&self.open])
+        self.in_flight.as_deref().into_iter().chain([&self.open])
     }
 
-    /// Returns the list that is leaving. If there is none, the open one becomes it.
+    /// Returns the list in flight. If there is none, the open one becomes it.
     fn close(&mut self) -> Arc<List> {
-        let leaving = self.leaving.get_or_insert_with(|| {
+        let in_flight = self.in_flight.get_or_insert_with(|| {
             let next = List {
                 puts: Vec::with_capacity(self.open.puts.len()),
                 hashes: Vec::with_capacity(self.open.puts.len()),
@@ -68,7 +69,7 @@ impl Lists {
             };
             Arc::new(std::mem::replace(&mut self.open, next))
         });
-        Arc::clone(leaving)
+        Arc::clone(in_flight)
     }
 }
 
@@ -133,13 +134,13 @@ impl Pending {
         }
 
         // After a failure, the puts so far are in two lists.
-        let _turn = waiting::lock(&self.turn);
+        let _passing = waiting::lock(&self.passing);
         let mut due = self.count.load(Ordering::Acquire);
         while due > 0 {
             let list = self.lists.lock().close();
             write(&list.puts, list.bytes)?;
 
-            self.lists.lock().leaving = None;
+            self.lists.lock().in_flight = None;
             self.count.fetch_sub(list.puts.len(), Ordering::Release);
             due = due.saturating_sub(list.puts.len());
         }
