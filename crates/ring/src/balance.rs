@@ -1,3 +1,5 @@
+//! Measures how evenly a placement spreads the keys over the nodes.
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -1,3 +1,5 @@
+//! Compares two rings: which replicas a membership change must copy, and which it must delete.
+
 use crate::{Error, NodeId, PartitionId, PartitionRing, Placement, Result};
 use alloc::vec::Vec;
 

@@ -1,3 +1,5 @@
+//! Which rings serve reads and writes while the members change.
+
 /// The rings whose owners must have a write while the members change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteRings {

@@ -1,3 +1,5 @@
+//! A ring for callers that name their nodes by strings instead of ids.
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -1,3 +1,6 @@
+//! The interface of all rings: from a token (the hash of a key) to its partition, and to the
+//! *owners*, the nodes that store its replicas.
+
 use alloc::vec::Vec;
 use core::fmt;
 use core::iter::Map;

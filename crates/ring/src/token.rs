@@ -1,3 +1,5 @@
+//! Tokens, which are the hashes of keys, and ranges of them.
+
 use core::fmt;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};

@@ -1,4 +1,7 @@
-//! The choice between the two serialized forms of a clock, by the type of its actors.
+//! Chooses how serde writes a clock: in a compact binary encoding, or as lists of dots.
+//!
+//! A *clock* is a version vector or a causal context. An *actor* is the id of a writer, and a *dot*
+//! names one write by its actor and a counter. Only some types of actors have the compact encoding.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -9,11 +12,12 @@ use core::net::{IpAddr, SocketAddr};
 
 use crate::{Actor, CausalContext, Error, VersionVector};
 
-/// An actor whose clocks are `Serialize` and `Deserialize`, if it is so itself.
+/// A type of actor whose clocks can be used with serde. They implement `Serialize` and
+/// `Deserialize` if the actor does.
 ///
 /// Clocks of an [`Actor`] are written to binary formats in their compact encoding, all others as
 /// lists. Rust cannot choose a form by whether a type has a trait, so a type of your own needs this
-/// empty implementation. For a type of a third crate, use [`lists`](crate::lists).
+/// empty implementation. For a type from another crate, use [`lists`](crate::lists).
 ///
 /// ```
 /// use dynamokv_vclock::{SerdeActor, VersionVector};
@@ -53,13 +57,15 @@ use crate::{Actor, CausalContext, Error, VersionVector};
 /// A run of `Changes` is `{"step": 2, "span": 1}`. Its first counter is `step` after the last one
 /// of the actor's previous run, or after 0. Its last counter is `span` after its first.
 ///
-/// The lists of a context with marks have a third field, `marks`, with `cut`, `expires_by_ms`, and
-/// the `standing` and `replaced` attempts. Binary formats have no field names, so an extra dot with
-/// the counter 0 at the end of `gaps` tells the decoder that `marks` follows.
+/// The lists of a context with [marks](crate::Mark) have a third field, `marks`, with `cut`,
+/// `expires_by_ms`, and two lists of [attempts](crate::Attempt): `standing` has those whose values
+/// are not known to be replaced, and `replaced` the others. Binary formats have no field names, so
+/// an extra dot with the counter 0 at the end of `gaps` tells the decoder that `marks` follows.
 #[diagnostic::on_unimplemented(
     note = "add `impl SerdeActor for {Self} {{}}`, or use `#[serde(with = \"dynamokv_vclock::lists\")]`"
 )]
 pub trait SerdeActor: Ord + Clone {
+    // The compact encodings. With `None`, the clock is written as lists.
     #[doc(hidden)]
     const VECTOR: Option<Codec<VersionVector<Self>>> = None;
     #[doc(hidden)]

@@ -1,3 +1,6 @@
+//! The default ring: a fixed number of equal partitions, and a table of their *owners*, the nodes
+//! that store their replicas.
+
 mod assign;
 mod even;
 mod primaries;

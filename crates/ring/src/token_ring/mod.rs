@@ -1,3 +1,5 @@
+//! The classic consistent hashing ring, in which each node has many tokens (virtual nodes).
+
 mod given;
 
 use alloc::vec;

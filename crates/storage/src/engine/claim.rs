@@ -1,3 +1,6 @@
+//! Priorities of writes on a nearly full disk. A *claim* says how much of the reserved space a
+//! batch may use.
+
 /// How much of a nearly full disk a [`Batch`](super::Batch) may take. The least claim comes first.
 ///
 /// Deleting is writing, so an engine keeps a reserve, its `free_space_bytes_min`. Each kind of

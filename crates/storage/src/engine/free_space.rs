@@ -1,4 +1,7 @@
 //! Refuses writes while free disk space is low.
+//!
+//! The *reserve* is the space that ordinary writes must leave free. Deletes may use a part of it,
+//! which their [`Claim`] sets.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,3 +1,5 @@
+//! The hash by which replicas compare their states of a key.
+
 use std::fmt;
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};

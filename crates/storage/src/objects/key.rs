@@ -1,3 +1,5 @@
+//! The key of an object, and its encoding as a key of the engine.
+
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::fmt;

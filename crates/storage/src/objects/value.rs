@@ -1,3 +1,5 @@
+//! Values and tombstones, and which of the concurrent values of a key a reader gets.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

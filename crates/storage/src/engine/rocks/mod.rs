@@ -1,3 +1,5 @@
+//! The storage engine on RocksDB.
+
 mod checkpoint;
 mod mark;
 mod pending;

@@ -1,3 +1,6 @@
+//! Snapshots of the RocksDB engine, including the [puts](super::pending) that RocksDB does not have
+//! yet.
+
 use std::cmp::Ordering;
 use std::ops::Bound;
 use std::task::Poll;

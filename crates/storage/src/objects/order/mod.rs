@@ -1,4 +1,8 @@
-//! The place of a write among the others of its key: its time, and what it replaces.
+//! Orders a write among the others of its key: chooses its time, and what it replaces.
+//!
+//! To *place* a write is to make these choices. They are recorded in a [`Mark`], by which a write
+//! can also replace values that it has not seen: all before a time (its *cut*), for
+//! last-writer-wins, or the other *attempts* of a retried request.
 
 #[cfg(test)]
 mod tests;
@@ -56,6 +60,7 @@ impl WriteOrder {
             let mark = None;
             return Placed { value, seen, mark };
         }
+        // Where time decides, a write must be later than all that it knows, even on a slow clock.
         let known = [record.context(), client];
         if self.last_writer || known.iter().any(|context| context.cut().is_some()) {
             let values = record.values().map(|(_, value)| value.time);

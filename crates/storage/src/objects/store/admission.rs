@@ -1,4 +1,5 @@
-//! Asks the memory gate before a write adds keys to the engine.
+//! Checks the memory limit before a write adds keys to the engine, which may keep all its keys in
+//! memory. The program sets that limit with a [`MemoryGate`].
 
 use std::sync::Arc;
 

@@ -1,3 +1,6 @@
+//! Statistics of a store. `Meters` has the atomic counters, and [`Counters`] is a copy of their
+//! values.
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Counters of a store since it was opened.

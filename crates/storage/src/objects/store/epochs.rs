@@ -1,3 +1,8 @@
+//! Issues epochs that this node has never used.
+//!
+//! A write is identified by its *dot*: a node, an *epoch* and a counter. If the node does not know
+//! its last counter for a key, it takes a new epoch, so that it cannot issue a dot twice.
+
 use dynamokv_vclock::{Epoch, EpochLease};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -41,6 +46,8 @@ impl Epochs {
         if let Some(epoch) = lease.left.as_mut().and_then(Iterator::next) {
             return Ok(epoch);
         }
+
+        // Reserve the next block durably, so that a restart continues after it.
         let first = lease.end;
         let end = lease.end.saturating_add(BLOCK).min(EpochLease::END);
         let mut batch = Batch::new();

@@ -1,3 +1,11 @@
+//! What a store records about itself: its node, its format, whether it was closed cleanly, and two
+//! counters.
+//!
+//! The *generation* rises at each opening. The *incarnation* rises whenever writes may have been
+//! lost. That *voids* all *positions*: the last dot (id of a write) that this node has issued for
+//! each key can no longer be trusted, so no dot is issued twice. See
+//! [`ObjectStore`](super::ObjectStore).
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;

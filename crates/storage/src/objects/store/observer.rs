@@ -1,9 +1,15 @@
+//! The callbacks by which a store reports its changes.
+//!
+//! A *record* holds the replicated *state* of one key: its concurrent values and their causal
+//! context. It changes by a *put*, which is a new write, or by a *join*, which merges a state from
+//! another replica.
+
 use dynamokv_ring::{Token, TokenRange};
 
 use crate::{ObjectKey, StateHash, Usage};
 
-/// Is told about every change of a record when it becomes visible, for example to update Merkle
-/// trees.
+/// A listener for every change of a record, called when the change becomes visible, for example to
+/// update Merkle trees.
 ///
 /// Each call is made under the lock of the key, so the changes of one key arrive in order. Changes
 /// of different keys arrive from several threads. A call must be short, must not fail, and must not
@@ -15,7 +21,8 @@ pub trait Observer: Send + Sync + 'static {
     /// All records in `range` were deleted at once. No other change is in progress.
     fn cleared(&self, range: TokenRange);
 
-    /// A put or a join has changed the usage of a key. Records that are deleted are not reported.
+    /// A put or a join has changed the [`Usage`] of a key: its count of keys and bytes. Records
+    /// that are deleted are not reported.
     fn resized(&self, _key: &ObjectKey, _change: Usage) {}
 
     /// As [`resized`](Self::resized), with the usage before and after. By default it calls that.

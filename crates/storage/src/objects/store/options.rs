@@ -1,3 +1,5 @@
+//! The settings and limits of an object store.
+
 use crate::engine::sync::{Durability, SyncMode};
 
 /// Options of an [`ObjectStore`](crate::ObjectStore).

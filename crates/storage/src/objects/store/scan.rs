@@ -1,3 +1,5 @@
+//! Reads the objects of a token range page by page.
+
 use dynamokv_ring::TokenRange;
 
 use super::ObjectStore;

@@ -1,3 +1,5 @@
+//! The locks of keys: a fixed number of mutexes (*stripes*), chosen by the token of the key.
+
 use dynamokv_ring::Token;
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;

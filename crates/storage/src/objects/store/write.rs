@@ -1,4 +1,12 @@
 //! Changes to one key, each under its lock and in one atomic batch.
+//!
+//! A put reads the key's *state* (its concurrent values and their causal context), and issues a
+//! *dot*, the unique id of the write. The new value with its dot and the client's context is the
+//! *delta*. The put joins the delta into the state, and returns it for the other replicas.
+//!
+//! To *stage* a record is to add it to a batch. The *position* is the last dot that this node has
+//! issued for the key. It is *in doubt* after a failed write, which may yet reappear from the disk.
+//! An *element* is a counter, a member of a set or a field of a map; see [`crdt`].
 
 use std::sync::atomic::Ordering;
 
