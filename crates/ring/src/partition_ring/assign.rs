@@ -1,4 +1,9 @@
-//! Assigns owners by cost: the cheapest nodes that are not full own each partition.
+//! Chooses the *owners* of each partition: the nodes that store its replicas. The first is its
+//! *primary*.
+//!
+//! [Rendezvous hashing](super::rendezvous) gives each node a pseudo-random *cost* for each
+//! partition. The cheapest nodes own the partition, unless they are *full*: they already hold their
+//! fair share of replicas, plus a few percent of *slack*. The ring has `2^bits` partitions.
 
 use super::rendezvous::{Permutation, RendezvousNode};
 use crate::shares::SHARE_BITS;
@@ -35,7 +40,7 @@ pub(super) fn assign(
         }
 
         // The first owner that is not yet the primary of too many partitions moves to the front.
-        let first = primaries.first_with_room(list);
+        let first = primaries.first_below_limit(list);
         list[..=first].rotate_right(1);
         primaries.add(list[0]);
     }
@@ -116,7 +121,7 @@ fn complete(picks: &mut Picks<'_>, rendezvous: &[RendezvousNode], partition: u32
     while !picks.is_complete() {
         let eligible = || members.clone().filter(|&member| picks.admits(member));
         let cheapest = eligible()
-            .filter(|&member| loads.has_room(member))
+            .filter(|&member| loads.is_below_limit(member))
             .min_by_key(|&member| cost(member));
         let emptiest = || eligible().min_by_key(|&member| (loads.fullness(member), cost(member)));
         let Some(member) = cheapest.or_else(emptiest) else {
@@ -129,14 +134,14 @@ fn complete(picks: &mut Picks<'_>, rendezvous: &[RendezvousNode], partition: u32
 /// How many replicas each member has, and how many it may have.
 struct Loads {
     taken: Vec<u32>,
-    room: Vec<u32>,
+    limits: Vec<u32>,
 }
 
 impl Loads {
-    fn new(room: Vec<u32>) -> Self {
+    fn new(limits: Vec<u32>) -> Self {
         Loads {
-            taken: vec![0; room.len()],
-            room,
+            taken: vec![0; limits.len()],
+            limits,
         }
     }
 
@@ -149,8 +154,8 @@ impl Loads {
         Loads::new(shares.iter().map(bound).collect())
     }
 
-    fn has_room(&self, member: u32) -> bool {
-        self.taken[member as usize] < self.room[member as usize]
+    fn is_below_limit(&self, member: u32) -> bool {
+        self.taken[member as usize] < self.limits[member as usize]
     }
 
     fn add(&mut self, member: u32) {
@@ -160,14 +165,14 @@ impl Loads {
     /// Returns the used part of the limit, as a number to compare.
     fn fullness(&self, member: u32) -> u64 {
         let taken = self.taken[member as usize];
-        let room = self.room[member as usize];
-        (u64::from(taken) << 32) / u64::from(room.max(1))
+        let limit = self.limits[member as usize];
+        (u64::from(taken) << 32) / u64::from(limit.max(1))
     }
 
     /// Returns the position of the first member in the list that is below its limit, or else of the
     /// least full one.
-    fn first_with_room(&self, list: &[u32]) -> usize {
-        let place = list.iter().position(|&member| self.has_room(member));
+    fn first_below_limit(&self, list: &[u32]) -> usize {
+        let place = list.iter().position(|&member| self.is_below_limit(member));
         let emptiest = || (0..list.len()).min_by_key(|&place| self.fullness(list[place]));
         place.or_else(emptiest).unwrap_or(0)
     }
@@ -222,7 +227,7 @@ impl Candidates {
     /// Adds candidates that are admitted and not full, the cheapest first.
     fn pick(&self, partition: u32, picks: &mut Picks<'_>, loads: &Loads) {
         for candidate in self.of(partition) {
-            if loads.has_room(candidate.member) && picks.admits(candidate.member) {
+            if loads.is_below_limit(candidate.member) && picks.admits(candidate.member) {
                 picks.add(candidate.member);
             }
         }

@@ -1,4 +1,5 @@
-//! Moves partitions from members above their quotas to members below, with the fewest moves.
+//! Moves partitions from members above their quotas to members below, with the fewest moves. The
+//! *quota* of a member is the number of replicas that it must hold.
 
 use alloc::collections::VecDeque;
 use alloc::vec;

@@ -1,4 +1,5 @@
-//! Rounds the shares to whole partitions, so that few of them move.
+//! Rounds each member's *share*, the fractional number of replicas that its weight earns it, to a
+//! whole number, its *quota*. The rounding is chosen so that few partitions move.
 
 use crate::shares::SHARE_BITS;
 use crate::spread::Spread;

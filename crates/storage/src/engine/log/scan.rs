@@ -1,4 +1,8 @@
-//! Reads a segment record by record.
+//! Reads a segment (a file of the log) record by record, when it has no usable index file.
+//!
+//! The result is its [steps](super::step), and the *gaps* in which the file is damaged. A gap is
+//! either a record with damaged values, or a *hole*: bytes without a readable record, whose keys
+//! are unknown.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,6 +35,7 @@ pub(super) struct Gap {
     pub(super) to: u32,
     /// Length of the steps before it.
     pub(super) steps: usize,
+    /// Whether the steps of the record are intact, and only values are damaged.
     is_record: bool,
 }
 
@@ -73,6 +78,7 @@ impl Scan {
             if rest.iter().all(|byte| *byte == 0) {
                 return;
             }
+            // Records after the damage may be intact, so look for the next one.
             let next = record::find(self.number, bytes, offset);
             self.add_gap(next.unwrap_or(bytes.len()), false);
             let Some(next) = next else { return };
@@ -113,6 +119,7 @@ impl Scan {
 
     /// Ignores everything from the first gap after `synced` on. Returns whether there was one.
     pub(super) fn cut(&mut self, synced: Position) -> bool {
+        // Damage after the synced position is a write that a crash has interrupted, and no loss.
         let is_torn = |gap: &Gap| self.at(gap.from) >= synced;
         let Some(nth) = self.gaps.iter().position(is_torn) else {
             return false;

@@ -1,4 +1,8 @@
-//! Reads the live entries of a segment in the order of its file, for compaction and scrubs.
+//! Reads the live entries of a segment in the order of its file, for compaction and scrubs. An
+//! entry is *live* until its key is overwritten or deleted.
+//!
+//! A *walk* lists the entries once, from the segment's [steps](super::step), and then reads their
+//! values a few at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The waiters that one sync answers.
+//! Groups the writers that wait for a sync. A *round* is the waiters that one sync answers, and a
+//! *ticket* is the position of one waiter in its round.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! An *engine key* is the key under which the storage engine holds a record. That of an object
 //! begins with its token, the 8-byte hash that places it on the ring, in big-endian order. So the
-//! objects of a token range are contiguous. Other entries have keys that sort after those of all
+//! objects of a token range are contiguous. Registers and the key index sort after all
 //! objects.
 
 use std::ops::Bound;

@@ -1,6 +1,6 @@
 //! Counts the tombstones of a store: the [index](super::index) once, in steps, and then each change.
 //!
-//! Invariant: the count is that of the tombstones before the place that the steps have reached.
+//! Invariant: the count is that of the tombstones before the key that the steps have reached.
 
 use std::ops::Bound;
 
@@ -16,8 +16,8 @@ use crate::{Error, Result};
 #[derive(Default)]
 pub(super) struct TombstoneCount {
     progress: Mutex<Progress>,
-    /// Held for a step.
-    turn: Mutex<()>,
+    /// Held during a step, so that steps run one at a time.
+    stepping: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -64,8 +64,8 @@ impl ObjectStore {
     /// The engine's failure. The next call tries again.
     #[doc(hidden)]
     pub fn count_tombstones(&self, limit: usize) -> Result<bool> {
-        let TombstoneCount { progress, turn } = &self.tombstone_count;
-        let _turn = turn.lock();
+        let TombstoneCount { progress, stepping } = &self.tombstone_count;
+        let _stepping = stepping.lock();
         if progress.lock().reached == OBJECTS_END[..] {
             return Ok(false);
         }
@@ -78,6 +78,7 @@ impl ObjectStore {
         let counted = count_from(&snapshot, &from, limit);
 
         let mut progress = progress.lock();
+        // `missed` is gone if the count was restarted meanwhile, and then this step is void.
         if let Some(missed) = progress.missed.take() {
             let (count, reached) = counted?;
             let missed = missed.iter().filter(|(key, _)| *key < reached);
