@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::content::Content;
 use super::feed::{Feed, Summary};
-use super::seen::{Seen, Visibility};
+use super::seen::{Visibility, WatchToken};
 use crate::NodeConfig;
 use crate::objects::{Reply, parse};
 use crate::repair::expiry::hidden_until_ms;
@@ -36,7 +36,8 @@ const QUEUES: usize = 32;
 /// The result of a read.
 pub(super) struct Reading {
     pub(super) response: Response,
-    pub(super) seen: Seen,
+    /// The token of a caller that has seen only this read.
+    pub(super) seen: WatchToken,
     pub(super) visibility: Visibility,
     pub(super) summary: Summary,
     /// The version of the last write or delete of a linearizable key; 0 for any other read.
@@ -138,10 +139,10 @@ pub(super) async fn read(
     let summary = Summary { digest, wakes, due };
     *feed.last.lock() = Some(summary);
 
-    let mut seen = Seen::new(digest, incarnation, state.unwrap_or_default());
+    let mut seen = WatchToken::new(digest, incarnation, state.unwrap_or_default());
     if let Response::Elements(elements) = &response {
         visibility.key_expires_ms = elements.expires_ms;
-        seen = seen.dated(now_ms().unwrap_or(0));
+        seen = seen.with_tombstones_seen_at(now_ms().unwrap_or(0));
     }
 
     Ok(Arc::new(Reading {
@@ -181,8 +182,8 @@ pub(super) async fn audit(
     let view = core.cluster.view();
     let owners = view.read_ring().owners(key.token());
 
-    // A linearizable read needs no type samples. Its token is from another keyspace of the same
-    // name.
+    // A linearizable read is never stale, so no other node is asked. It is behind only a token from
+    // another keyspace of the same name.
     let mut elsewhere = Elsewhere::No;
     if !core.keyspaces.get(key.keyspace()).linearizable {
         let live = owners

@@ -1,13 +1,44 @@
-//! What a caller has seen, as its token tells it, and whether a read may be shown after that.
+//! The watch token, which records what a caller has seen, and the check that keeps a watch from
+//! going back to an older state.
 //!
-//! A token has the digest of the last response, and for one ordinary key, item or element its
-//! *outline*: the state without the bytes of its values. Outlines merge as states do.
+//! Each response of a watch has a token, and the caller sends it with its next request, to any
+//! node. That node reads the key, and must answer two questions:
 //!
-//! Invariant: a read is [current](Verdict::Current) only if it has exactly the values of its merge
-//! with the token.
+//! 1. **Has the result changed?** The token has a hash of the last response, its *digest*.
+//! 2. **Is the read stale?** The replicas that answered may lack writes that the caller has seen.
+//!    So the token also has the key's *versions*: its [`State`] without the bytes of the values.
+//!    That leaves the *dot* of each value or tombstone, which is the unique id of its write, its
+//!    times, and the *context*, which is the set of the dots of all writes that the state has seen.
 //!
-//! Format 1: that number, a checksum, the digest, the incarnation (8 bytes each, little-endian), and
-//! the encoded outline. The hash of the key's name is the seed of the checksum.
+//! [`WatchToken::check_read`] treats the token as one more replica, and merges the read into it.
+//! If the merge has the same values as the read, the caller knows nothing newer, and may get the
+//! read. The merge then becomes the next token. For example, a caller has seen the value B, which
+//! replaced A:
+//!
+//! | the read has | the merge has | [`Freshness`] of the read |
+//! |---|---|---|
+//! | C, which replaced B | C | `Current` |
+//! | A | B | `HasReplacedValue` |
+//! | nothing | B | `MissesWrite` |
+//!
+//! Only the read of a single value has versions: of a key that is not linearizable, of an item, or
+//! of an element of a counter, set or map. A page has none, and so may go back to an older state.
+//! A linearizable key needs none, since its reads are never stale.
+//!
+//! Invariant: a read is [current](Freshness::Current) only if it has exactly the values of its
+//! merge with the token.
+//!
+//! # Format 1
+//!
+//! | bytes | field |
+//! |---|---|
+//! | 1 | the number of the format |
+//! | 8 | a checksum of the fields below, seeded with the hash of the key's name |
+//! | 8 | the digest |
+//! | 8 | the incarnation of the keyspace |
+//! | the rest | the versions, as [`encode_state`] writes them |
+//!
+//! Numbers are little-endian.
 
 use std::collections::BTreeMap;
 
@@ -20,40 +51,45 @@ use dynamokv_vclock::{Dot, HybridTime};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const FORMAT: u8 = 1;
-/// A token has at most so many more entries than the context of its key. It would otherwise grow
-/// each time that a tombstone is collected and the key is written again.
-const SURPLUS_MAX: usize = 16;
+/// Greatest number of entries that the context of a token may have beyond those of the key's own.
+const EXTRA_CONTEXT_ENTRIES_MAX: usize = 16;
 /// A value that expires within this time may have expired by the clock of another node.
 const CLOCK_MARGIN_MS: u64 = 60_000;
-/// Stands for the media type of a tombstone that [subtracts].
-const SUBTRACTS: &str = "-";
+/// The content type that a [counter removal](is_counter_removal) has in a token. The real one lists
+/// the removed totals, which the check does not need.
+const COUNTER_REMOVAL_TYPE: &str = "-";
 
-/// The content of a token.
+/// What a caller has seen of a key, or would see by one read.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Seen {
+pub(super) struct WatchToken {
+    /// The hash of the [content](super::content) of the response.
     pub(super) digest: u64,
-    /// The incarnation of the keyspace.
+    /// The incarnation of the keyspace: a number that grows when the keyspace is cleared.
     incarnation: u64,
-    /// Empty for a page, and for a linearizable key, whose reads are never stale.
-    outline: State,
+    /// The state of the key without the bytes of its values. Empty for a page, and for a
+    /// linearizable key.
+    versions: State,
 }
 
-/// How a read relates to a token.
+/// Whether a read is at least as new as a token, or why it is not.
 #[derive(Debug, PartialEq)]
-pub(super) enum Verdict {
-    /// The read may be shown, with this token.
-    Current(Box<Seen>),
-    /// The read lacks a value that the caller has seen, and has nothing that replaces it.
-    Lacking,
-    /// The read has a value that the token shows as replaced.
-    Outdated,
-    /// The read has a value that the token shows as expired, and that soon expires here too.
-    Expired,
+pub(super) enum Freshness {
+    /// The caller may get the read, together with this new token.
+    Current(Box<WatchToken>),
+    /// The read lacks a write that the caller has seen, and has nothing that replaces it.
+    MissesWrite,
+    /// The read has a value that the caller has seen replaced or deleted.
+    HasReplacedValue,
+    /// The read has a value that the caller has seen expire. No write is missing: the clock of this
+    /// node is slower, and the value soon expires here too.
+    HasExpiredValue,
 }
 
-/// The rules by which a read has hidden values.
+/// The rules by which a read has hidden stored values from the caller. A hidden value appears as a
+/// tombstone with the same dot.
 #[derive(Clone, Copy)]
 pub(super) struct Visibility {
+    /// Whether the keyspace is last-writer-wins, and so hides all values but the latest.
     pub(super) last_writer: bool,
     /// Values that expire up to this time are hidden.
     pub(super) now_ms: u64,
@@ -61,108 +97,134 @@ pub(super) struct Visibility {
     pub(super) key_expires_ms: Option<u64>,
 }
 
-impl Seen {
-    /// Returns what a caller learns from one read, whose visible state this is.
+impl WatchToken {
+    /// Returns the token of a caller that has seen only one read, which has found this state.
     pub(super) fn new(digest: u64, incarnation: u64, visible: State) -> Self {
-        let outline = visible.map(|_, value| Value {
+        // A value keeps an empty body, since one without a body would be a tombstone.
+        let versions = visible.map(|_, value| Value {
             body: value.body.as_ref().map(|_| Bytes::new()),
-            content_type: subtracts(&value).then(|| SUBTRACTS.into()),
+            content_type: is_counter_removal(&value).then(|| COUNTER_REMOVAL_TYPE.into()),
             ..value
         });
 
         Self {
             digest,
             incarnation,
-            outline,
+            versions,
         }
     }
 
-    /// Gives the tombstones of an element the time at which they were seen. If one stands for a value
-    /// whose key had expired, that time tells a slower clock from an extension of the key.
-    pub(super) fn dated(self, now_ms: u64) -> Self {
-        let outline = self.outline.map(|_, mut value| {
+    /// Raises the time of each tombstone to `now_ms`, the time at which the caller sees it.
+    ///
+    /// An element needs this, since its tombstone may be a value that is hidden because the whole
+    /// counter, set or map has expired. If a later read has that value, [`is_due_to_slow_clock`]
+    /// compares this time with the expiry that the key has then.
+    pub(super) fn with_tombstones_seen_at(self, now_ms: u64) -> Self {
+        let versions = self.versions.map(|_, mut value| {
             if value.is_tombstone() {
                 value.time = value.time.max(HybridTime::new(now_ms, 0));
             }
             value
         });
-        Self { outline, ..self }
+        Self { versions, ..self }
     }
 
-    /// Judges a read. O(values x log values + entries).
-    pub(super) fn judge(&self, read: &Self, visibility: Visibility) -> Verdict {
+    /// Returns whether a caller with this token may get a read, whose own token is `read`.
+    /// O(values x log values + entries of the contexts).
+    pub(super) fn check_read(&self, read: &Self, visibility: Visibility) -> Freshness {
+        // Clearing a keyspace replaces all its values, and leaves no tombstones to compare.
         if read.incarnation > self.incarnation {
-            return Verdict::Current(Box::new(read.clone()));
+            return Freshness::Current(Box::new(read.clone()));
         }
         if read.incarnation < self.incarnation {
-            return Verdict::Outdated;
+            return Freshness::HasReplacedValue;
         }
 
-        let merged = self.merge(&read.outline, visibility);
-        let remaining = dots(&merged, |value| !value.is_tombstone());
-        let shown = dots(&read.outline, |value| !value.is_tombstone());
-        let is_gone = |dot: &Dot| remaining.binary_search(dot).is_err();
-        if shown.iter().any(is_gone) {
-            return if expires_here_too(&merged, &read.outline, visibility) {
-                Verdict::Expired
+        // Tombstones are left out of the comparison: replicas garbage-collect them, so a read that
+        // lacks one need not be stale.
+        let merged = self.merge(&read.versions, visibility);
+        let merged_values = sorted_dots(&merged, |value| !value.is_tombstone());
+        let read_values = sorted_dots(&read.versions, |value| !value.is_tombstone());
+
+        // A value of the read is gone from the merge only if the caller has seen its end.
+        let is_gone = |dot: &Dot| merged_values.binary_search(dot).is_err();
+        if read_values.iter().any(is_gone) {
+            return if is_due_to_slow_clock(&merged, &read.versions, visibility) {
+                Freshness::HasExpiredValue
             } else {
-                Verdict::Outdated
+                Freshness::HasReplacedValue
             };
         }
-        if shown != remaining
-            || dots(&merged, subtracts)
+
+        // Any further value of the merge is from the token. A counter removal is the one kind of
+        // tombstone that the read must know too, since it changes the number that the caller gets.
+        if read_values != merged_values
+            || sorted_dots(&merged, is_counter_removal)
                 .iter()
-                .any(|dot| !read.outline.context().covers(dot))
+                .any(|dot| !read.versions.context().covers(dot))
         {
-            return Verdict::Lacking;
+            return Freshness::MissesWrite;
         }
 
-        let is_small = merged.context().len() <= read.outline.context().len() + SURPLUS_MAX;
-        let outline = if is_small {
+        // The next token is the merge, so that it still knows the deletes that this read lacks. But
+        // the merge grows each time that a tombstone is collected and the key is written again. So
+        // beyond a limit the token starts over from the read.
+        let entries_max = read.versions.context().len() + EXTRA_CONTEXT_ENTRIES_MAX;
+        let versions = if merged.context().len() <= entries_max {
             merged
         } else {
-            read.outline.clone()
+            read.versions.clone()
         };
-        Verdict::Current(Box::new(Self { outline, ..*read }))
+        Freshness::Current(Box::new(Self { versions, ..*read }))
     }
 
-    /// Returns the visible state of the merge. A value is hidden there if either side hides it.
+    /// Merges the versions of a read with those of this token. A value is hidden in the result if
+    /// either side hides it.
     fn merge(&self, read: &State, visibility: Visibility) -> State {
-        let mut merged = self.outline.clone();
+        let mut merged = self.versions.clone();
         join_states(&mut merged, read);
+
+        // The rules of the read apply to the values of the token too. Otherwise a value that has
+        // lost to a later write, or has expired since, would count as missing from the read.
         if visibility.last_writer {
             merged = keep_last_write(merged);
         }
+        let merged = hide_expired(merged, visibility.now_ms);
 
-        let tombstones = tombstones(read);
-        hide_expired(merged, visibility.now_ms).map(|dot, value| {
-            tombstones
+        // For a dot that both sides have, the join keeps the entry of the token. That may be a
+        // value which the read hides, so the tombstones of the read take precedence.
+        let read_tombstones = tombstones(read);
+        merged.map(|dot, value| {
+            read_tombstones
                 .get(dot)
-                .map_or(value, |hidden| Value::clone(hidden))
+                .map_or(value, |tombstone| Value::clone(tombstone))
         })
     }
 
-    /// Returns the token, which is valid for this key alone.
-    pub(super) fn seal(&self, key: &ObjectKey) -> Bytes {
+    /// Returns the bytes that the caller gets. They are valid only for this key.
+    pub(super) fn encode(&self, key: &ObjectKey) -> Bytes {
         let mut payload = Vec::new();
         payload.put_u64_le(self.digest);
         payload.put_u64_le(self.incarnation);
-        payload.extend(encode_state(&self.outline));
+        payload.extend(encode_state(&self.versions));
 
         let checksum = checksum(key, &payload).to_le_bytes();
         [&[FORMAT][..], &checksum, &payload].concat().into()
     }
 
-    /// Returns the content of a token; `None` for the empty one.
-    pub(super) fn open(token: Bytes, key: &ObjectKey) -> Result<Option<Self>, Failure> {
+    /// Parses the token of a request. Returns `None` if it is empty, as in a caller's first watch.
+    ///
+    /// # Errors
+    /// The token is damaged, or belongs to another key.
+    pub(super) fn parse(token: Bytes, key: &ObjectKey) -> Result<Option<Self>, Failure> {
         if token.is_empty() {
             return Ok(None);
         }
 
         let message = "token: damaged, or not from a watch of this key; send the watch token of \
             the last response, or leave it out to get the current state";
-        let seen = Self::decode(token, key);
-        seen.map(Some).ok_or_else(|| Failure::malformed(message))
+        let decoded = Self::decode(token, key);
+        decoded.map(Some).ok_or_else(|| Failure::malformed(message))
     }
 
     fn decode(mut token: Bytes, key: &ObjectKey) -> Option<Self> {
@@ -175,24 +237,27 @@ impl Seen {
         Some(Self {
             digest: token.try_get_u64_le().ok()?,
             incarnation: token.try_get_u64_le().ok()?,
-            outline: decode_state(&token).ok()?,
+            versions: decode_state(&token).ok()?,
         })
     }
 }
 
-/// Returns whether the merge hides a value of the read that has expired by another node's clock.
-fn expires_here_too(merged: &State, read: &State, visibility: Visibility) -> bool {
+/// Returns whether the read has a value that the merge hides only because it has already expired
+/// by the clock of another node.
+fn is_due_to_slow_clock(merged: &State, read: &State, visibility: Visibility) -> bool {
     let soon_ms = visibility.now_ms.saturating_add(CLOCK_MARGIN_MS);
     let key_end_ms = visibility
         .key_expires_ms
         .filter(|end_ms| *end_ms <= soon_ms);
     let hidden = tombstones(merged);
 
-    let mut shown = read.values().filter(|(_, value)| !value.is_tombstone());
-    shown.any(|(dot, value)| {
-        hidden.get(dot).is_some_and(|seen| {
+    let mut read_values = read.values().filter(|(_, value)| !value.is_tombstone());
+    read_values.any(|(dot, value)| {
+        hidden.get(dot).is_some_and(|tombstone| {
+            // Either the value itself is about to expire, or its whole key is. If the key ends only
+            // after the caller saw the tombstone, it was extended, and no clock explains that.
             value.is_expired(soon_ms)
-                || key_end_ms.is_some_and(|end_ms| end_ms <= seen.time.millis())
+                || key_end_ms.is_some_and(|end_ms| end_ms <= tombstone.time.millis())
         })
     })
 }
@@ -202,21 +267,23 @@ fn tombstones(state: &State) -> BTreeMap<&Dot, &Value> {
     all.filter(|(_, value)| value.is_tombstone()).collect()
 }
 
-/// Returns whether this is a tombstone that removes additions from a counter.
-fn subtracts(value: &Value) -> bool {
+/// Returns whether this is a *counter removal*: a tombstone that takes earlier additions out of the
+/// sum of a counter. It lists them in its content type, which other tombstones lack.
+fn is_counter_removal(value: &Value) -> bool {
     value.is_tombstone() && value.content_type.is_some()
 }
 
-/// Returns the dots of some values, ascending.
-fn dots(state: &State, is_wanted: impl Fn(&Value) -> bool) -> Vec<Dot> {
+/// Returns the dots of the wanted values and tombstones, in ascending order.
+fn sorted_dots(state: &State, is_wanted: impl Fn(&Value) -> bool) -> Vec<Dot> {
     let wanted = state.values().filter(|(_, value)| is_wanted(value));
     wanted.map(|(dot, _)| *dot).collect()
 }
 
+/// Returns a checksum that also depends on the key, so that the token of another key is refused.
 fn checksum(key: &ObjectKey, payload: &[u8]) -> u64 {
     let (keyspace, name) = key.name();
-    let scope = xxh3_64_with_seed(&name, xxh3_64(keyspace.as_bytes()));
-    xxh3_64_with_seed(payload, scope)
+    let key_hash = xxh3_64_with_seed(&name, xxh3_64(keyspace.as_bytes()));
+    xxh3_64_with_seed(payload, key_hash)
 }
 
 #[cfg(test)]
@@ -242,12 +309,13 @@ mod tests {
         Value::new(HybridTime(write), "value")
     }
 
-    fn only(write: u64, value: Value) -> Seen {
+    /// Returns the token of a read that has found only this value.
+    fn only(write: u64, value: Value) -> WatchToken {
         let state = State::delta(dot(write), value, &CausalContext::new());
-        Seen::new(write, 0, state)
+        WatchToken::new(write, 0, state)
     }
 
-    /// The oracle: writes by their numbers.
+    /// The model that the test compares with: the numbers of the writes that one side knows.
     #[derive(Clone, Default)]
     struct Known {
         puts: BTreeSet<u64>,
@@ -289,14 +357,18 @@ mod tests {
     proptest! {
         #[test]
         fn a_read_is_current_if_it_has_the_values_of_all_that_the_watcher_knows(
-            steps in prop::collection::vec((0..6, 0..3_usize, 0..3_usize), 0..=SURPLUS_MAX),
+            steps in prop::collection::vec(
+                (0..6, 0..3_usize, 0..3_usize),
+                0..=EXTRA_CONTEXT_ENTRIES_MAX,
+            ),
             last_writer: bool,
         ) {
             let key = ObjectKey::new("default", "key").unwrap();
             let mut replicas: [(State, Known); 3] = Default::default();
-            let mut token = Seen::new(0, 0, State::new()).seal(&key);
+            let mut token = WatchToken::new(0, 0, State::new()).encode(&key);
             let mut watcher = Known::default();
 
+            // The steps are: 0 a put, 1 a delete, 2 a merge of two replicas, any other a read.
             // In the end one replica has all writes, and is read.
             let end = [(2, 0, 1), (2, 0, 2), (3, 0, 0)];
             for (number, (step, at, to)) in (1..).zip(steps.into_iter().chain(end)) {
@@ -313,15 +385,15 @@ mod tests {
                 }
 
                 let merged = watcher.with(&known);
-                let seen = Seen::open(token.clone(), &key).unwrap().unwrap();
+                let seen = WatchToken::parse(token.clone(), &key).unwrap().unwrap();
                 let visibility = Visibility { last_writer, ..SIBLINGS };
-                let verdict = seen.judge(&Seen::new(number, 0, state), visibility);
+                let freshness = seen.check_read(&WatchToken::new(number, 0, state), visibility);
                 let has_replaced = !known.values().is_disjoint(&watcher.replaced);
-                prop_assert_eq!(verdict == Verdict::Outdated, has_replaced);
-                let is_current = matches!(verdict, Verdict::Current(_));
+                prop_assert_eq!(freshness == Freshness::HasReplacedValue, has_replaced);
+                let is_current = matches!(freshness, Freshness::Current(_));
                 prop_assert_eq!(is_current, known.values() == merged.values());
-                if let Verdict::Current(seen) = verdict {
-                    token = seen.seal(&key);
+                if let Freshness::Current(seen) = freshness {
+                    token = seen.encode(&key);
                     watcher = merged;
                 }
             }
@@ -334,79 +406,94 @@ mod tests {
         let mut expiring = value(1);
         expiring.expires_ms = Some(10);
         let live = only(1, expiring);
-        let absent = Seen::new(0, 0, State::new());
-        assert_eq!(live.judge(&absent, SIBLINGS), Verdict::Lacking);
+        let absent = WatchToken::new(0, 0, State::new());
+        assert_eq!(live.check_read(&absent, SIBLINGS), Freshness::MissesWrite);
 
         let later = Visibility {
             now_ms: 10,
             ..SIBLINGS
         };
-        let Verdict::Current(expired) = live.judge(&absent, later) else {
+        let Freshness::Current(expired) = live.check_read(&absent, later) else {
             panic!("the expiry is not shown");
         };
-        assert_eq!(expired.judge(&live, SIBLINGS), Verdict::Expired);
+        assert_eq!(
+            expired.check_read(&live, SIBLINGS),
+            Freshness::HasExpiredValue
+        );
 
         // A field that has replaced additions goes on removing them after its expiry.
         let mut removal = Value::tombstone(HybridTime(1));
         removal.content_type = Some("removed totals".into());
         let removal = only(1, removal);
-        assert_eq!(removal.judge(&live, SIBLINGS), Verdict::Expired);
-        assert_eq!(removal.judge(&only(2, value(2)), later), Verdict::Lacking);
         assert_eq!(
-            live.judge(&removal, later),
-            Verdict::Current(removal.into())
+            removal.check_read(&live, SIBLINGS),
+            Freshness::HasExpiredValue
+        );
+        assert_eq!(
+            removal.check_read(&only(2, value(2)), later),
+            Freshness::MissesWrite
+        );
+        assert_eq!(
+            live.check_read(&removal, later),
+            Freshness::Current(removal.into())
         );
     }
 
     #[test]
     fn an_expired_key_may_return_by_an_extension_but_not_by_a_slower_clock() {
-        let expired = only(1, Value::tombstone(HybridTime(1))).dated(10);
-        for (key_expires_ms, verdict) in [
-            (Some(10), Verdict::Expired),
-            (Some(11), Verdict::Outdated),
-            (None, Verdict::Outdated),
+        let expired = only(1, Value::tombstone(HybridTime(1))).with_tombstones_seen_at(10);
+        for (key_expires_ms, freshness) in [
+            (Some(10), Freshness::HasExpiredValue),
+            (Some(11), Freshness::HasReplacedValue),
+            (None, Freshness::HasReplacedValue),
         ] {
             let visibility = Visibility {
                 key_expires_ms,
                 ..SIBLINGS
             };
-            assert_eq!(expired.judge(&only(1, value(1)), visibility), verdict);
+            assert_eq!(
+                expired.check_read(&only(1, value(1)), visibility),
+                freshness
+            );
         }
     }
 
     #[test]
     fn a_token_stays_small_while_tombstones_are_collected() {
-        let mut seen = Seen::new(0, 0, State::new());
+        let mut seen = WatchToken::new(0, 0, State::new());
         for write in 1..100 {
             let deleted = only(write, Value::tombstone(HybridTime(write)));
-            let Verdict::Current(next) = seen.judge(&deleted, SIBLINGS) else {
+            let Freshness::Current(next) = seen.check_read(&deleted, SIBLINGS) else {
                 panic!("a collected tombstone holds back write {write}");
             };
             seen = *next;
-            assert!(seen.outline.len() <= 1 + SURPLUS_MAX);
+            assert!(seen.versions.len() <= 1 + EXTRA_CONTEXT_ENTRIES_MAX);
         }
     }
 
     #[test]
     fn a_clear_of_the_keyspace_replaces_all_values() {
         let before = only(1, value(1));
-        let cleared = Seen::new(0, 1, State::new());
-        assert_eq!(cleared.judge(&before, SIBLINGS), Verdict::Outdated);
+        let cleared = WatchToken::new(0, 1, State::new());
         assert_eq!(
-            before.judge(&cleared, SIBLINGS),
-            Verdict::Current(cleared.into())
+            cleared.check_read(&before, SIBLINGS),
+            Freshness::HasReplacedValue
+        );
+        assert_eq!(
+            before.check_read(&cleared, SIBLINGS),
+            Freshness::Current(cleared.into())
         );
     }
 
     #[test]
     fn a_token_that_is_cut_changed_or_of_another_key_is_refused() {
         let key = ObjectKey::new("a", "key").unwrap();
-        let token = only(1, value(1)).seal(&key);
+        let token = only(1, value(1)).encode(&key);
         for at in 0..token.len() {
             let mut changed = token.to_vec();
             changed[at] ^= 1;
-            assert!(Seen::open(changed.into(), &key).is_err());
-            assert!(Seen::open(token.slice(..at.max(1)), &key).is_err());
+            assert!(WatchToken::parse(changed.into(), &key).is_err());
+            assert!(WatchToken::parse(token.slice(..at.max(1)), &key).is_err());
         }
 
         for other in [
@@ -414,7 +501,7 @@ mod tests {
             ObjectKey::new("a", "other"),
             ObjectKey::item("a", "key", "sort"),
         ] {
-            assert!(Seen::open(token.clone(), &other.unwrap()).is_err());
+            assert!(WatchToken::parse(token.clone(), &other.unwrap()).is_err());
         }
     }
 }

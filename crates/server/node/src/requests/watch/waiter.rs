@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::feed::{Feed, Summary};
 use super::places::{Place, Places};
 use super::read::{Audit, Elsewhere, Reading, audit, read};
-use super::seen::{Seen, Verdict};
+use super::seen::{Freshness, WatchToken};
 use crate::objects::crdt::sort_key;
 use crate::objects::{Call, parse};
 use crate::requests::Gate;
@@ -44,8 +44,9 @@ pub(super) struct Waiter<'a> {
     read: Request,
     /// The key to which tokens are bound.
     key: ObjectKey,
-    seen: Option<Seen>,
-    /// Since when all reads have been behind that.
+    /// What the caller has seen; `None` if it has sent no token, until the first read.
+    seen: Option<WatchToken>,
+    /// Since when all reads have been behind that token: older than what the caller has seen.
     behind_since: Option<Instant>,
     feed: Arc<Feed>,
     in_turn: bool,
@@ -87,7 +88,7 @@ impl<'a> Waiter<'a> {
         let bytes = encoded.len() + watch.token.len();
         let places = &gate.watches.places;
         let place = places.take(read.keyspace(), bytes, Places::max())?;
-        let seen = Seen::open(watch.token, &key)?;
+        let seen = WatchToken::parse(watch.token, &key)?;
 
         // Others share the reads, so a short timeout limits only the wait of this caller.
         let usual = Duration::from_millis(core.config.timeout_ms);
@@ -120,7 +121,7 @@ impl<'a> Waiter<'a> {
         };
 
         self.caller.authorize(&self.read)?;
-        let token = self.seen.as_ref().map(|seen| seen.seal(&self.key));
+        let token = self.seen.as_ref().map(|seen| seen.encode(&self.key));
         let mut watched = Watched::new(token.unwrap_or_default(), changed);
         watched.behind = self.behind_since.is_some();
         Ok(watched)
@@ -242,16 +243,17 @@ impl<'a> Waiter<'a> {
         Ok(Step::Wait(reading.summary.due_within(BEHIND_INTERVAL)))
     }
 
-    /// Moves the token on to a read. Returns `None` if that is behind it.
+    /// Moves the token on to a read. Returns `None` if the read is behind the token, and a copy
+    /// `elsewhere` may still have the newer state.
     fn advance(&mut self, reading: &Reading, elsewhere: Elsewhere) -> Option<Step> {
-        let judge = |seen: &Seen| seen.judge(&reading.seen, reading.visibility);
+        let check = |seen: &WatchToken| seen.check_read(&reading.seen, reading.visibility);
 
-        let next = match self.seen.as_ref().map(judge) {
-            Some(Verdict::Current(merged)) => *merged,
-            Some(Verdict::Lacking) if elsewhere == Elsewhere::Perhaps => return None,
-            Some(Verdict::Outdated) if elsewhere != Elsewhere::No => return None,
+        let next = match self.seen.as_ref().map(check) {
+            Some(Freshness::Current(merged)) => *merged,
+            Some(Freshness::MissesWrite) if elsewhere == Elsewhere::Perhaps => return None,
+            Some(Freshness::HasReplacedValue) if elsewhere != Elsewhere::No => return None,
             // No write is missing, and the next read is due when the value expires here.
-            Some(Verdict::Expired) => {
+            Some(Freshness::HasExpiredValue) => {
                 self.behind_since = None;
                 return Some(Step::Wait(reading.summary.due_within(BEHIND_INTERVAL)));
             }
