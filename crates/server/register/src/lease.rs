@@ -42,7 +42,7 @@ impl Now {
             .checked_sub(self.kept_ms())
     }
 
-    /// Returns for how long an answer is kept: a repeat may be sent for one window, and be on its
+    /// Returns for how long an answer is kept: a retry may be sent for one window, and be on its
     /// way for another.
     pub(crate) fn kept_ms(&self) -> u64 {
         self.window_ms.saturating_mul(2)

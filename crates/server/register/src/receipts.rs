@@ -1,11 +1,11 @@
-//! Receipts: the answers that a register keeps, so that a repeated write is applied only once.
+//! Receipts: the answers that a register keeps, so that a retried write is applied only once.
 //!
 //! A caller numbers its writes within a *slot* ([`Command::slot`]; not the acceptor's `Slot`), or
 //! uses a plain idempotency key, which is a slot with the number 0. The register keeps the last
 //! answer of each slot as part of its value, so every proposer finds it. Receipts are forgotten
 //! after two idempotency windows, or when there are too many; the register notes up to which time.
 //!
-//! Invariant: an attempt that is known to be a repeat, or that a repeat has overtaken, is never
+//! Invariant: an attempt that is known to be a retry, or that a retry has overtaken, is never
 //! applied a second time. If its receipt may have been forgotten, its outcome is unknown.
 //! A write with a plain key may come again without saying so, and its receipt is never evicted
 //! within the window.
@@ -35,7 +35,7 @@ pub(crate) struct Receipts {
     /// No answer after this time was forgotten; 0 if none was.
     #[prost(uint64, tag = "2")]
     forgotten_ms: u64,
-    /// Likewise, of the writes that were repeated: their first attempts may still arrive.
+    /// Likewise, of the writes that were retried: their first attempts may still arrive.
     #[prost(uint64, tag = "3")]
     forgotten_retry_ms: u64,
 }
@@ -148,7 +148,7 @@ impl Receipts {
     /// Returns whether another attempt of a command without a receipt may have had one.
     fn may_have_forgotten(&self, command: &Command, was_proposed: bool, now: &Now) -> bool {
         if !command.is_retry && !was_proposed {
-            // A first attempt can only have been overtaken by its own repeat.
+            // A first attempt can only have been overtaken by its own retry.
             return (1..=self.forgotten_retry_ms).contains(&command.first_ms);
         }
 
@@ -160,7 +160,7 @@ impl Receipts {
             && (command.first_ms <= self.forgotten_ms || is_beyond_window || may_have_leapt)
     }
 
-    /// Marks the receipt of a command as repeated. Returns whether that has changed it.
+    /// Marks the receipt of a command as retried. Returns whether that has changed it.
     pub(crate) fn note_retry(&mut self, command: &Command) -> bool {
         let is_own =
             |at: &&mut Receipt| (Some(at.slot), at.number) == (command.slot, command.number);
@@ -210,8 +210,8 @@ impl Receipts {
         }
     }
 
-    /// Forgets the oldest receipt that need not stay. Those of repeats are spared, in up to half of
-    /// the slots, since a first attempt that arrives after its repeat must still find the answer.
+    /// Forgets the oldest receipt that need not stay. Those of retries are spared, in up to half of
+    /// the slots, since a first attempt that arrives after its retry must still find the answer.
     fn evict(&mut self, now: &Now) {
         let evictable = self.kept.iter().enumerate();
         let evictable = evictable.filter(|(_, receipt)| !receipt.must_stay(now));

@@ -2,10 +2,10 @@
 //! value that phase 2 proposes. It sends and stores nothing.
 //!
 //! A *receipt* is the answer to a write, which the register keeps in the caller's *slot*. It
-//! answers repeats of the write, which may come for the time of a *window* (`Now::window_ms`).
+//! answers retries of the write, which may come for the time of a *window* (`Now::window_ms`).
 //!
 //! 1. [`Round::new`] forgets old receipts, and deletes the value if its ttl is over.
-//! 2. [`Round::apply`] takes one command after another. A repeat gets the answer from its receipt.
+//! 2. [`Round::apply`] takes one command after another. A retry gets the answer from its receipt.
 //!    Any other command runs its function on the value so far; a write leaves a receipt.
 //! 3. [`Round::finish`] returns the value to propose.
 //!
@@ -318,7 +318,7 @@ impl Round {
     }
 }
 
-/// Returns an upper bound of the time of the last write to a register without receipts. Repeats of
+/// Returns an upper bound of the time of the last write to a register without receipts. Retries of
 /// writes up to that time cannot rely on a missing receipt.
 fn forgotten_before(register: &Register, now: &Now) -> u64 {
     match (register.version, register.horizon) {

@@ -31,7 +31,7 @@ pub struct Register {
     /// When the bytes expire, in milliseconds since the Unix epoch.
     #[prost(uint64, optional, tag = "5")]
     pub expires_ms: Option<u64>,
-    /// The last writes from before the first receipt, oldest first. Their repeats find them here.
+    /// The last writes from before the first receipt, oldest first. Their retries find them here.
     #[prost(message, repeated, tag = "6")]
     pub recent: Vec<RecentWrite>,
     /// Every write with a greater version is in `recent`.

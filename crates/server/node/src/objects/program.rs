@@ -14,7 +14,7 @@ pub struct ProgramCall {
     pub program: Bytes,
     /// Quorum, mode and timeout.
     pub options: Options,
-    /// `None` if it may only read. `repeated` is set in each repeat, also in one with an age.
+    /// `None` if it may only read. `repeated` is set in each retry, also in one with an age.
     pub write: Option<Attempt>,
 }
 

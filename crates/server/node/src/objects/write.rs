@@ -16,7 +16,7 @@ pub struct WriteCall {
     pub if_version: Option<u64>,
     /// Whether an earlier attempt may have been applied.
     pub repeated: bool,
-    /// In a repeat: the time since the first attempt was sent.
+    /// In a retry: the time since the first attempt was sent.
     pub age: Option<Duration>,
     /// See [`Attempt::deadline_ms`](dynamokv_api::Attempt::deadline_ms).
     pub deadline_ms: Option<u64>,

@@ -81,7 +81,7 @@ pub(crate) fn keeps_running_despite(base: &Base, failure: &StorageError) -> bool
     keeps_running
 }
 
-/// Repeats an attempt with growing pauses until it succeeds or needs an operator.
+/// Retries an attempt with growing pauses until it succeeds or needs an operator.
 pub(crate) async fn retry<R>(
     mut attempt: impl FnMut() -> BoxFuture<'static, Result<R, Error>>,
 ) -> Result<R, Error> {

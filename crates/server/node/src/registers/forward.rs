@@ -2,7 +2,7 @@
 //!
 //! Two proposers of one key would outbid each other. So all nodes try its owners in the same order,
 //! which the key's token fixes, and a node proposes only if no owner before it does. Safety does
-//! not depend on that: a write that an owner does not answer goes on to the next one as a repeat,
+//! not depend on that: a write that an owner does not answer goes on to the next one as a retry,
 //! which its receipt keeps from being applied twice.
 //!
 //! If the first owner is in another zone, the *near owner* in the caller's zone is tried before it,

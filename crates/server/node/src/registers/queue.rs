@@ -345,7 +345,7 @@ impl Queue {
     }
 
     /// Sends the commands for the near owner back, so that their callers try the next owner. A
-    /// write that was proposed goes there as a repeat.
+    /// write that was proposed goes there as a retry.
     pub(super) fn decline(&self, me: NodeId) {
         let mut state = self.state.lock();
         let is_near = |waiter: &Waiter| waiter.role == Role::Near;

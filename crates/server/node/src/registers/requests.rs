@@ -2,7 +2,7 @@
 //!
 //! A read first asks a majority of the owners, and needs a round only if they differ. A write
 //! becomes a function of the register, which the proposer of the key runs in a round. Each write has
-//! a slot and an id, by which the register answers a repeat instead of applying it again.
+//! a slot and an id, by which the register answers a retry instead of applying it again.
 
 use std::sync::Arc;
 use std::time::Duration;

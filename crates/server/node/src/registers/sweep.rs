@@ -243,7 +243,7 @@ async fn forget(acceptors: &Acceptors<'_>, mut registers: Vec<Listed>) -> usize 
     let window = acceptors.registers.config.idempotency_window();
     registers.retain(|slot| slot.deleted_ms.is_some() && ballots.age(slot.promised) >= window);
 
-    // Keep a recent delete, whose receipts a repeat may still need.
+    // Keep a recent delete, whose receipts a retry may still need.
     if !registers.is_empty() {
         let until_ms = due(acceptors.registers).map(|due| due.deleted_ms);
         registers.retain(|slot| slot.deleted_ms <= until_ms);

@@ -168,7 +168,7 @@ async fn replace(
     Ok(Amended { reply, is_degraded })
 }
 
-/// Returns whether a write is a delete that knows of no value. A repeat may find the tombstone of
+/// Returns whether a write is a delete that knows of no value. A retry may find the tombstone of
 /// its first attempt instead.
 fn deletes_nothing(request: &PutRequest, write_options: WriteOptions, found: &State) -> bool {
     let mut values = found.values();
@@ -219,7 +219,7 @@ async fn touch(
     request.content_type = value.content_type.clone();
     request.options = time.limit(request.options)?;
 
-    // A repeat does not renew a value that was written after the first attempt.
+    // A retry does not renew a value that was written after the first attempt.
     match core.write(request, write_options).await {
         Err(error) if Failure::from(&error).reason == Reason::IdempotencyKeyReused => {
             Ok(unwritten(&found))

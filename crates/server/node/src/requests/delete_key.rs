@@ -136,7 +136,7 @@ impl Deletion<'_> {
         self.check_found().await
     }
 
-    /// Fails a delete that has found nothing, where the key may still have data. A repeat may
+    /// Fails a delete that has found nothing, where the key may still have data. A retry may
     /// follow an attempt that has deleted all.
     async fn check_found(&self) -> Result<(), Error> {
         let DeleteKeyCall { key, delete, .. } = &self.call;

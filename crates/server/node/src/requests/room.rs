@@ -51,7 +51,7 @@ where
     let state = read(request).await?.state;
     write.options = time.limit(write.options)?;
 
-    // The first attempt of a repeated write takes no further room.
+    // The first attempt of a retried write takes no further room.
     let is_replaced = |dot, value: &Value| {
         replaces_all
             || write.context.covers(dot)

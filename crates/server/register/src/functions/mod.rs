@@ -64,8 +64,8 @@ pub trait Function: Message + Default {
     }
 }
 
-/// What a function wants done. The answer of a write is kept for repeats. If a register has
-/// more than 64 KiB of answers above 64 bytes, repeats of the oldest of these get an empty one.
+/// What a function wants done. The answer of a write is kept for retries. If a register has
+/// more than 64 KiB of answers above 64 bytes, retries of the oldest of these get an empty one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Effect {

@@ -3,7 +3,7 @@ use prost::Message;
 use super::{Effect, Function, refuse};
 use crate::{Register, Verdict};
 
-/// Takes the place of a write as its repeat, and refuses. If that write has come first, its answer
+/// Takes the place of a write as its retry, and refuses. If that write has come first, its answer
 /// is found instead.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]

@@ -1,4 +1,4 @@
-//! What rounds answer to repeats, and when they end a lease.
+//! What rounds answer to retries, and when they end a lease.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,7 @@ fn write(call: Call, slot: u64, number: u64, first_ms: u64) -> Command {
     command
 }
 
-fn repeat(mut command: Command) -> Command {
+fn retry(mut command: Command) -> Command {
     command.is_retry = true;
     command
 }
@@ -97,8 +97,8 @@ proptest! {
                 let first = write(Increment::new(by(slot), -3..=9, 0).call(), slot, slot % 2, 0);
                 match kind {
                     0 => first,
-                    1 => repeat(first),
-                    _ => repeat(write(Settle::default().call(), slot, slot % 2, 0)),
+                    1 => retry(first),
+                    _ => retry(write(Settle::default().call(), slot, slot % 2, 0)),
                 }
             }).collect();
             for ((slot, kind), outcome) in attempts.into_iter().zip(key.round(at(ms), &commands)) {
@@ -142,7 +142,7 @@ fn a_named_write_counts_once_within_the_window_however_many_follow() {
 
 #[test]
 fn a_repeat_is_unknown_only_if_something_as_young_was_forgotten() {
-    let lost = |first_ms| repeat(write(add(1), 9_999, 0, first_ms));
+    let lost = |first_ms| retry(write(add(1), 9_999, 0, first_ms));
     let mut key = Key::default();
     for number in 1..=3_000 {
         key.one(at(1), write(add(1), number % 4, number, 1));
@@ -152,14 +152,14 @@ fn a_repeat_is_unknown_only_if_something_as_young_was_forgotten() {
         key.one(at(3), write(add(1), slot, 1, 3));
     }
     assert_eq!(
-        key.one(at(4), repeat(write(add(1), 10, 1, 3))),
+        key.one(at(4), retry(write(add(1), 10, 1, 3))),
         Verdict::Unknown
     );
     assert_eq!(
-        key.one(at(4), repeat(write(add(1), 5_000, 0, 4))),
+        key.one(at(4), retry(write(add(1), 5_000, 0, 4))),
         Verdict::Applied
     );
-    // The first attempt of the repeat arrives at last.
+    // The first attempt of the retry arrives at last.
     assert_eq!(key.one(at(5), write(add(1), 9_999, 0, 5)), Verdict::Applied);
     assert_eq!(key.number(), 3_000 + 1 + 1_030 + 1);
 
@@ -185,7 +185,7 @@ proptest! {
     ) {
         let mut key = Key::default();
         key.one(at(0), write(add(1), 1, 0, 0));
-        key.one(at(sent + way), repeat(write(add(1), 1, 0, way)));
+        key.one(at(sent + way), retry(write(add(1), 1, 0, way)));
         prop_assert_eq!(key.number(), 1);
     }
 }
@@ -218,7 +218,7 @@ fn settling_ends_every_write_under_a_plain_key() {
     let mut key = Key::default();
     let refused = write(IfVersion::new(5, add(1)).call(), 1, 0, 0);
     assert_eq!(key.one(at(0), refused), Verdict::VersionDiffers);
-    let settle = repeat(write(Settle::default().call(), 1, 0, 1));
+    let settle = retry(write(Settle::default().call(), 1, 0, 1));
     assert_eq!(key.one(at(2), settle), Verdict::Settled);
     let mut delayed = write(add(1), 1, 0, 1);
     delayed.id += 1;
@@ -242,11 +242,11 @@ fn a_write_from_before_the_receipts_is_not_applied_again() {
 
     key.one(at(1), write(add(1), 2, 0, 1));
     assert_eq!(
-        key.one(at(2), repeat(write(put("1", 0), 1, 0, 0))),
+        key.one(at(2), retry(write(put("1", 0), 1, 0, 0))),
         Verdict::Applied
     );
     assert_eq!(
-        key.one(at(2), repeat(write(put("7", 0), 3, 0, 0))),
+        key.one(at(2), retry(write(put("7", 0), 3, 0, 0))),
         Verdict::Unknown
     );
     assert_eq!(key.number(), 2);

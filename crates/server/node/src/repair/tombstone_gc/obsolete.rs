@@ -16,7 +16,7 @@ pub(super) fn hides_unseen(state: &State, keyspace: &KeyspaceSettings) -> bool {
 }
 
 /// Returns by when all these values have expired, in milliseconds since the Unix epoch, apart from
-/// repeats of their writes. Returns `None` if one of them may never expire.
+/// retries of their writes. Returns `None` if one of them may never expire.
 pub(super) fn expired_by_ms(state: &State, keyspace: &KeyspaceSettings) -> Option<u64> {
     let context = state.context();
     let times = state.values().map(|(_, value)| value.time);

@@ -4,7 +4,7 @@
 //!
 //! - The grace time has passed since all members confirmed it under the present ring.
 //! - The key has only ever had values that expire, all have expired, and their writes can no longer
-//!   be repeated. The tombstone is *harmless* to lose then, and needs no earlier confirmation.
+//!   be retried. The tombstone is *harmless* to lose then, and needs no earlier confirmation.
 //!
 //! Both need all members. Without some, a tombstone is due when it is [obsolete](super::obsolete).
 //!
@@ -144,7 +144,7 @@ impl Schedule<'_> {
     }
 
     /// Returns the time until no old disk can bring back a value that a reader would get, and no
-    /// write of one can be repeated any more.
+    /// write of one can be retried any more.
     fn harmless_in(&self, expires_by_ms: u64) -> Duration {
         if planted::is("expired-tombstone-kept") {
             return Duration::MAX;
@@ -153,8 +153,8 @@ impl Schedule<'_> {
             return Duration::ZERO;
         }
 
-        let repeats = self.config.idempotency_window() + self.config.operations_ended_after();
-        let harmless = Duration::from_millis(expires_by_ms) + repeats;
+        let retry_time = self.config.idempotency_window() + self.config.operations_ended_after();
+        let harmless = Duration::from_millis(expires_by_ms) + retry_time;
         harmless.saturating_sub(Duration::from_millis(self.now_ms))
     }
 }

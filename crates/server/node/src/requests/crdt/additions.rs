@@ -365,7 +365,7 @@ fn is_late(error: &Error) -> bool {
     matches!(error, Error::DeadlinePassed { .. })
 }
 
-/// Replaces the advice to repeat an unknown write, by which an addition could count twice.
+/// Replaces the advice to retry an unknown write, by which an addition could count twice.
 fn without_advice(me: NodeId, error: Error) -> Error {
     if error.kind() != ErrorKind::Unknown {
         return error;

@@ -40,8 +40,8 @@ impl CrdtRequest<'_> {
 
                 self.admit_assignment(value)?;
                 let mut write = self.replacement(seen, Some(value.clone()))?;
-                // A remove that has seen the first attempt removes a repeat too. With it would go
-                // the adds that the repeat had replaced, which that remove has not seen.
+                // A remove that has seen the first attempt removes a retry too. With it would go
+                // the adds that the retry had replaced, which that remove has not seen.
                 if is_member && self.attempt.repeated {
                     write.context = write.context.only([]);
                 }

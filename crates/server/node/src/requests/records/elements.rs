@@ -2,7 +2,7 @@
 //!
 //! A member, a string or the bytes of a field are a value without a content type. A counter is its
 //! decimal number, with the content type [`NUMBER`]. Writing that sets the counter, and so can be
-//! repeated.
+//! retried.
 
 use bytes::Bytes;
 use dynamokv_api::Failure;
