@@ -63,7 +63,7 @@ pub struct Acceptor {
 #[derive(Default)]
 struct Partition {
     saved: SavedVoterState,
-    /// Of the saved standing.
+    /// Of the saved voter state.
     generations: GenerationsHash,
     /// The last write since the opening.
     written: Option<WriteSeq>,
@@ -237,12 +237,12 @@ impl Acceptor {
         Ok(self.store.meta_get(ERA)?.is_some())
     }
 
-    /// The standing of this node in a partition.
+    /// The voter state of this node in a partition.
     pub fn voter_state(&self, id: PartitionId) -> Result<VoterState> {
         self.locked(id, |partition| Ok(partition.saved.voter_state.clone()))
     }
 
-    /// The last write of a partition. It must be synced before others learn the standing: a
+    /// The last write of a partition. It must be synced before others learn the voter state: a
     /// generation that only they know makes the node a learner.
     pub fn last_write(&self, id: PartitionId) -> Result<Option<WriteSeq>> {
         self.locked(id, |partition| Ok(partition.written))
@@ -330,7 +330,7 @@ impl Acceptor {
         })
     }
 
-    /// Merges the standings of a survey, and then lists a page.
+    /// Merges the voter states of a survey, and then lists a page.
     pub fn scan(&self, ring: &dyn Placement, scan: &Scan) -> Result<(Response, Option<WriteSeq>)> {
         // Merge what the sender knows, and note whether this node was a voter before the listing.
         let mut ids = Vec::new();
@@ -356,8 +356,8 @@ impl Acceptor {
         let mut response = self.list(ring, &ids, after.as_ref())?;
 
         let mut written = None;
-        // The standings are read after the page, so that their floors cover every register that was
-        // forgotten meanwhile. A promotion meanwhile is not reported: the page may predate it.
+        // The voter states are read after the page, so that their floors cover every register that
+        // was forgotten meanwhile. A promotion meanwhile is not reported: the page may predate it.
         for (id, (was_voter, unproven_floor)) in ids.into_iter().zip(before) {
             let mut voter_state = self.locked(id, |partition| {
                 written = written.max(partition.written);
@@ -556,7 +556,7 @@ impl Acceptor {
         partition.save(saved, write)
     }
 
-    /// Runs `work` under the lock of a partition, whose standing is loaded at the first use.
+    /// Runs `work` under the lock of a partition, whose voter state is loaded at the first use.
     fn locked<R, E: From<Error>>(
         &self,
         id: PartitionId,

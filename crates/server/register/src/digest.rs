@@ -21,7 +21,7 @@ pub struct ReadVote {
 }
 
 impl ReadVote {
-    /// Returns `None` if the votes of this standing do not count.
+    /// Returns `None` if the votes of this voter state do not count.
     pub(crate) fn new(slot: Slot, voter_state: &VoterState) -> Option<Self> {
         Some(Self {
             digest: digest(&slot, voter_state)?,

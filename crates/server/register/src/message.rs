@@ -33,7 +33,7 @@ pub enum Action {
     /// Phase 2.
     #[prost(message, tag = "4")]
     Accept(Proposal),
-    /// Exchanges standings and lists registers.
+    /// Exchanges voter states and lists registers.
     #[prost(message, tag = "5")]
     Scan(Scan),
     /// Deletes records.
@@ -123,7 +123,7 @@ pub struct Response {
     /// The slot of the key; with its value only where the proposer needs that.
     #[prost(message, required, tag = "2")]
     pub slot: Slot,
-    /// Its standing in each partition of the request.
+    /// Its voter state in each partition of the request.
     #[prost(message, repeated, tag = "3")]
     pub voter_states: Vec<VoterState>,
     /// The page of a survey, ascending.

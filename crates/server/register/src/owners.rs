@@ -18,7 +18,7 @@ use crate::{Slot, VoterState};
 pub struct Vote {
     /// The owner.
     pub node: NodeId,
-    /// Its standing in the partition.
+    /// Its voter state in the partition.
     pub voter_state: VoterState,
     /// Its slot of the key.
     pub slot: Slot,
@@ -160,8 +160,8 @@ impl Owners {
     }
 }
 
-/// Returns whether `node` has voted with a standing that satisfies `is`, and no other vote knows a
-/// later generation of it.
+/// Returns whether `node` has voted with a voter state that satisfies `is`, and no other vote knows
+/// a later generation of it.
 fn has_valid_voter_state(votes: &[Vote], node: NodeId, is: impl Fn(&VoterState) -> bool) -> bool {
     let own = votes.iter().find(|vote| vote.node == node);
     own.is_some_and(|Vote { voter_state, .. }| {

@@ -4,7 +4,7 @@
 //! again. Every vote carries the generations that its sender knows, so a proposer notices a vote
 //! from before the loss.
 //!
-//! Invariant: merging standings never lowers a floor or a generation, and never makes a voter.
+//! Invariant: merging voter states never lowers a floor or a generation, and never makes a voter.
 
 use std::collections::BTreeMap;
 
@@ -51,8 +51,8 @@ impl VoterState {
         self.generations.get(&node.0).copied().unwrap_or_default()
     }
 
-    /// Adds what another owner knows to the standing of `me`. A later generation of `me` makes it a
-    /// learner.
+    /// Adds what another owner knows to the voter state of `me`. A later generation of `me` makes
+    /// it a learner.
     pub fn merge(&mut self, me: NodeId, other: &Self) {
         self.is_voter &= other.generation(me) <= self.generation(me);
         self.floor = self.floor.max(other.floor);

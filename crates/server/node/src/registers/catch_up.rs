@@ -26,7 +26,7 @@ const SUBJECT: &str = "linearizable keys";
 
 /// Catches up whenever the votes of this node do not count in one of its partitions.
 pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
-    // The standings of many partitions must not use up the room that deletes need.
+    // The voter states of many partitions must not use up the room that deletes need.
     let mut attempts = Attempts::new(Claim::Tombstone, Reserve::Kept);
 
     loop {

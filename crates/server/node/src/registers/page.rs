@@ -13,7 +13,7 @@ pub(super) type Slots = Vec<(NodeId, Listed)>;
 
 /// One page of a [survey](super::scan).
 pub(super) struct Page {
-    /// The owners that are compared, each with its standings in ascending partitions.
+    /// The owners that are compared, each with its voter states in ascending partitions.
     pub(super) owners: Vec<(NodeId, Vec<VoterState>)>,
     pub(super) keys: BTreeMap<Bytes, Slots>,
     /// The next page begins after this key; `None` at the end.
@@ -84,7 +84,7 @@ pub(super) fn ballots_at(node: NodeId, slots: &Slots) -> Slot {
     })
 }
 
-/// Returns the vote of an owner that has only told its standing.
+/// Returns the vote of an owner that has only told its voter state.
 pub(super) fn vote_of(node: NodeId, voter_state: &VoterState) -> Vote {
     Vote {
         node,

@@ -142,7 +142,7 @@ impl<'a> Scan<'a> {
             quorum: Quorum::OfVoters,
         };
 
-        // The standings are told to other owners, so a crash must not take them back.
+        // The voter states are told to other owners, so a crash must not take them back.
         scan.await_own_sync().await?;
         Ok(scan)
     }

@@ -1,7 +1,7 @@
 //! This node's votes in the reads of all registers of some partitions, from a walk over the store.
 //!
 //! They are the votes that the [fast path](super::fast_path) casts key by key, so equal digests of
-//! a majority show that their value is chosen. But a walk takes no lock. So the standing of a
+//! a majority show that their value is chosen. But a walk takes no lock. So the voter state of a
 //! partition is read before and after it: a node that loses a vote is a learner until it has raised
 //! its generation.
 //!
@@ -102,7 +102,7 @@ impl<'a> Walk<'a> {
         Ok(walked)
     }
 
-    /// Returns the standing of a partition that was just read, if it is still the same and all
+    /// Returns the voter state of a partition that was just read, if it is still the same and all
     /// writes of the partition are synced.
     fn unchanged_voter_state(&self, id: PartitionId) -> Result<Option<VoterState>, StorageError> {
         let Registers { acceptor, .. } = self.registers;
