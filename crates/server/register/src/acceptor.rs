@@ -330,7 +330,7 @@ impl Acceptor {
         })
     }
 
-    /// Merges the voter states of a survey, and then lists a page.
+    /// Merges the voter states of a scan, and then lists a page.
     pub fn scan(&self, ring: &dyn Placement, scan: &Scan) -> Result<(Response, Option<WriteSeq>)> {
         // Merge what the sender knows, and note whether this node was a voter before the listing.
         let mut ids = Vec::new();

@@ -126,7 +126,7 @@ pub struct Response {
     /// Its voter state in each partition of the request.
     #[prost(message, repeated, tag = "3")]
     pub voter_states: Vec<VoterState>,
-    /// The page of a survey, ascending.
+    /// The page of a scan, ascending.
     #[prost(message, repeated, tag = "4")]
     pub listed: Vec<Listed>,
     /// Whether further pages may follow.

@@ -23,7 +23,7 @@ use super::{Registers, ahead, fast_path, forward, lost_votes, salvage};
 use crate::base::keyspaces::OTHER_INCARNATION;
 use crate::base::stalled;
 
-/// A page of a survey takes about as much work as a copy of so many bytes.
+/// A page of a scan takes about as much work as a copy of so many bytes.
 const PAGE_WORK_BYTES: usize = 128 << 10;
 
 /// Answers the encoded request of another node.
@@ -246,7 +246,7 @@ pub(super) fn vote(
 }
 
 /// Checks that this node may vote on a key. Must run under the lock of the partition. Otherwise a
-/// vote of this epoch could be stored after a survey of the next one, which would miss it; or a
+/// vote of this epoch could be stored after a scan of the next one, which would miss it; or a
 /// vote from before a clear of the keyspace could follow one from after it.
 pub(super) fn admit_vote(
     registers: &Registers,

@@ -1,6 +1,6 @@
-//! Copies the chosen values of one page of a survey to this node, which is a learner.
+//! Copies the chosen values of one page of a scan to this node, which is a learner.
 //!
-//! The survey proves that a value is chosen: its owners have synced what they list, and refuse the
+//! The scan proves that a value is chosen: its owners have synced what they list, and refuse the
 //! rounds of earlier epochs. One of them then sends the slot, with its receipts and its lease, and
 //! the [acceptor](dynamokv_register::Acceptor::adopt) compares that with the listing.
 //!

@@ -45,7 +45,7 @@ impl OtherDigests {
     }
 }
 
-/// Returns the partitions of a survey whose registers this node must list to catch up. For the
+/// Returns the partitions of a scan whose registers this node must list to catch up. For the
 /// others, a quorum has stored its generation, and it has their floor.
 pub(super) async fn differing(
     scan: &mut Scan<'_>,

@@ -9,7 +9,7 @@
 //! 3. It gives no vote before that, nor until an operator has accepted the loss or removed an owner.
 //!    The keys have no quorum without it.
 //!
-//! Invariant: the node answers no survey before it has a verdict, so no owner catches up with it
+//! Invariant: the node answers no scan before it has a verdict, so no owner catches up with it
 //! meanwhile. The last node of a majority to lose its disk therefore finds all the others.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +80,7 @@ pub(crate) fn begin(registers: &Registers) -> Result<(), Error> {
     saved_state::save_disk_loss(&registers.store, true)
 }
 
-/// Checks that this node may take part in a round or a survey. Takes the lock of the partition.
+/// Checks that this node may take part in a round or a scan. Takes the lock of the partition.
 pub(super) fn admit(registers: &Registers, id: PartitionId) -> Result<(), ReplicaError> {
     if !has_lost(registers, id) {
         return Ok(());

@@ -95,7 +95,7 @@ pub(crate) struct Registers {
     salvaged: salvage::Salvaged,
     /// Held during a catch-up, since a second one would void the first.
     catching_up: Mutex<()>,
-    /// Limits the rounds of all surveys together.
+    /// Limits the rounds of all scans together.
     rewrites: Semaphore,
 }
 deref_to_base!(Registers);

@@ -11,7 +11,7 @@ use crate::base::merged_page::MergedPage;
 /// The slots of one key, each with its owner. Owners without a record are left out.
 pub(super) type Slots = Vec<(NodeId, Listed)>;
 
-/// One page of a [survey](super::scan).
+/// One page of a [scan](super::scan).
 pub(super) struct Page {
     /// The owners that are compared, each with its voter states in ascending partitions.
     pub(super) owners: Vec<(NodeId, Vec<VoterState>)>,

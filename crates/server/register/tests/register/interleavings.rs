@@ -28,9 +28,9 @@ struct World {
     owners: Vec<Vote>,
     /// The third one is the round of the catch-up.
     rounds: Vec<Round>,
-    /// Steps of the loss: the loss itself, and the survey of each other owner.
+    /// Steps of the loss: the loss itself, and the scan of each other owner.
     steps: usize,
-    /// The highest promise in the survey.
+    /// The highest promise in the scan.
     scanned: u64,
 }
 

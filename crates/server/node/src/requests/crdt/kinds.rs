@@ -81,7 +81,7 @@ impl CrdtRequest<'_> {
             return Ok(());
         }
 
-        // A survey beside the read knew no start. It may also have missed the elements of a new end.
+        // A scan beside the read knew no start. It may also have missed the elements of a new end.
         let hides_none = self.lifetime.current.start_ms == 0;
         let holds = |it: &Scan| !needs_quorum && (hides_none || it.search.types.is_empty());
         let scan = match self.evidence.scan.take() {
@@ -105,7 +105,7 @@ impl CrdtRequest<'_> {
     }
 
     /// Returns whether this node knows of no element of the type, so that the check will probably
-    /// need a survey.
+    /// need a scan.
     pub(super) async fn may_be_new(&mut self, kind: Kind) -> bool {
         let type_samples = &self.core.type_samples;
         if self.has_checked_kind || type_samples.sort_key(&self.key).is_some() {
@@ -153,7 +153,7 @@ impl CrdtRequest<'_> {
         read.is_ok_and(|reply| self.hear_type_sample(&key, reply.state))
     }
 
-    /// Surveys the key in the round trip of the read before a write.
+    /// Scans the key in the round trip of the read before a write.
     pub(super) async fn scan_during<T>(&mut self, kind: Kind, read: impl Future<Output = T>) -> T {
         let (replies, scan) = join(read, self.scan(kind, true)).await;
         self.has_checked_kind |= scan.is_none();
