@@ -47,8 +47,8 @@ pub(crate) async fn failure_to_restart_for(
 }
 
 /// Returns whether a member continues although its engine reports a failure: if the damaged entries
-/// are replaced one by one, if no other node has a copy of them, or if the disk has no room for a
-/// new one.
+/// are replaced one by one, if no other node has a copy of them, or if the disk has no free space
+/// for a new one.
 pub(crate) fn keeps_running_despite(base: &Base, failure: &StorageError) -> bool {
     let keeps_running = match failure {
         StorageError::DiskFull { .. } => true,

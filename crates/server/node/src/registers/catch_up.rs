@@ -26,7 +26,7 @@ const SUBJECT: &str = "linearizable keys";
 
 /// Catches up whenever the votes of this node do not count in one of its partitions.
 pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
-    // The voter states of many partitions must not use up the room that deletes need.
+    // The voter states of many partitions must not use up the free space that deletes need.
     let mut attempts = Attempts::new(Claim::Tombstone, Reserve::Kept);
 
     loop {
@@ -192,7 +192,7 @@ impl Drop for Failure<'_> {
 
 /// The attempts of one caller to catch up.
 struct Attempts {
-    /// An attempt goes on while the disk has room for this.
+    /// An attempt goes on while the disk has free space for this.
     claim: Claim,
     reserve: Reserve,
     failed_at: Option<Instant>,

@@ -28,7 +28,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::Registers;
 use super::acceptors::{Nodes, epoch, order_live};
 use super::answer::{admit_vote, await_sync, vote};
-use super::lists::{self, Kind, Place};
+use super::lists::{self, Kind, PendingVote};
 use super::message::Digests;
 use super::requests::{Found, Wanted};
 use crate::local::prefetch::BATCH_WAIT_MAX;
@@ -132,11 +132,11 @@ pub(super) async fn read(
     let own = own.ok_or(Undecided::NoMajority)?;
 
     let asked = &voters.live[..voters.majority];
-    let places = key.with_encoded(|key| {
+    let pending_votes = key.with_encoded(|key| {
         lists::add(registers, &view, Kind::Reads, &asked[1..], key, voters.now)
     });
-    for place in places.ok_or(Undecided::NoMajority)? {
-        let digest = place.digest().await.ok_or(Undecided::NoAnswer)?;
+    for pending_vote in pending_votes.ok_or(Undecided::NoMajority)? {
+        let digest = pending_vote.digest().await.ok_or(Undecided::NoAnswer)?;
         if digest != own.digest.get() && !planted::is("digest-ignored") {
             return Err(Undecided::NoMajority);
         }
@@ -174,10 +174,14 @@ pub(super) async fn run_phase(
         Phase::Accept => Kind::Accepts,
     };
     let entry = proposal.encode_to_vec();
-    let places = lists::add(registers, view, kind, &voters.live[1..], &entry, voters.now)?;
-    let theirs =
-        |place: Place| async move { (place.to, place.digest().await.and_then(NonZeroU64::new)) };
-    let theirs: FuturesUnordered<_> = places.into_iter().map(theirs).collect();
+    let pending_votes = lists::add(registers, view, kind, &voters.live[1..], &entry, voters.now)?;
+    let theirs = |pending_vote: PendingVote| async move {
+        (
+            pending_vote.to,
+            pending_vote.digest().await.and_then(NonZeroU64::new),
+        )
+    };
+    let theirs: FuturesUnordered<_> = pending_votes.into_iter().map(theirs).collect();
     let own = pin!(stream::once(async {
         let digests = vote_on_all(registers, view.fence, epoch(view), phase, [(key, proposal)]);
         let digest = digests.await.ok().and_then(|mut digests| digests.pop());

@@ -69,17 +69,17 @@ struct Unsent {
     bytes: usize,
 }
 
-/// The place of an entry in its list.
-pub(super) struct Place {
+/// An entry that was added to a list, by which its request waits for the answer.
+pub(super) struct PendingVote {
     pub(super) to: NodeId,
     list: Arc<List>,
     index: usize,
 }
 
 /// One for each other owner.
-type Places = SmallVec<Place, 2>;
+type PendingVotes = SmallVec<PendingVote, 2>;
 
-impl Place {
+impl PendingVote {
     /// Returns the digest of the vote, or 0 for none. Returns `None` if the owner has failed, is
     /// quiet, or has not answered within `slow-ms`.
     pub(super) async fn digest(&self) -> Option<u64> {
@@ -95,8 +95,8 @@ pub(super) fn add(
     nodes: &[NodeId],
     entry: &[u8],
     now: Instant,
-) -> Option<Places> {
-    let mut places = Places::new();
+) -> Option<PendingVotes> {
+    let mut votes = PendingVotes::new();
     let mut recipients = registers.lists.0.lock();
     let paused_until = |node: &NodeId| recipients.get(&(*node, kind))?.paused_until;
     if nodes.iter().any(|node| paused_until(node) > Some(now)) {
@@ -105,20 +105,20 @@ pub(super) fn add(
 
     for &to in nodes {
         let recipient = recipients.entry((to, kind)).or_default();
-        places.push(recipient.add(view, to, entry));
+        votes.push(recipient.add(view, to, entry));
     }
     drop(recipients);
 
     // A task for each new list, so that no request that stalls or goes away holds up the others.
-    for first in places.iter().filter(|place| place.index == 0) {
+    for first in votes.iter().filter(|vote| vote.index == 0) {
         let list = Arc::clone(&first.list);
         tokio::spawn(send(Arc::clone(registers), first.to, kind, list));
     }
-    Some(places)
+    Some(votes)
 }
 
 impl Recipient {
-    fn add(&mut self, view: &Arc<View>, to: NodeId, entry: &[u8]) -> Place {
+    fn add(&mut self, view: &Arc<View>, to: NodeId, entry: &[u8]) -> PendingVote {
         if self.buffer.capacity() < entry.len() {
             self.buffer = BytesMut::with_capacity(BUFFER_BYTES.max(entry.len()));
         }
@@ -140,7 +140,7 @@ impl Recipient {
             let index = unsent.entries.len();
             unsent.bytes += entry.len();
             unsent.entries.push(entry);
-            return Place { to, list, index };
+            return PendingVote { to, list, index };
         }
 
         let unsent = Unsent {
@@ -154,7 +154,7 @@ impl Recipient {
             digests: SetOnce::new(),
         });
         self.latest = Some(Arc::clone(&list));
-        Place { to, list, index: 0 }
+        PendingVote { to, list, index: 0 }
     }
 }
 

@@ -9,8 +9,9 @@
 //! 3. It gives no vote before that, nor until an operator has accepted the loss or removed an owner.
 //!    The keys have no quorum without it.
 //!
-//! Invariant: the node answers no scan before it has a verdict, so no owner catches up with it
-//! meanwhile. The last node of a majority to lose its disk therefore finds all the others.
+//! Invariant: the node answers no scan before it has the result of steps 1 and 2, so no owner
+//! catches up with it meanwhile. The last node of a majority to lose its disk therefore finds all
+//! the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,17 +42,20 @@ pub(super) struct LostVotes(RwLock<Option<Loss>>);
 
 #[derive(Default)]
 struct Loss {
-    verdicts: BTreeMap<PartitionId, Verdict>,
+    decisions: BTreeMap<PartitionId, Decision>,
     /// The removals that were requested before this node returned. They count as lost disks. A later
     /// one that takes a majority must be forced, which is consent.
     earlier_removals: Option<BTreeSet<NodeId>>,
 }
 
+/// What the loss means for one partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum Decision {
     /// Every majority has an owner that remembers its votes.
     Harmless,
+    /// A majority has lost the partition. This node gives no vote there.
     Reported,
+    /// An operator has accepted that loss, or has removed an owner.
     Accepted,
 }
 
@@ -67,8 +71,8 @@ impl LostVotes {
         self.0.read().is_none()
     }
 
-    fn verdict(&self, id: PartitionId) -> Option<Verdict> {
-        self.0.read().as_ref()?.verdicts.get(&id).copied()
+    fn decision(&self, id: PartitionId) -> Option<Decision> {
+        self.0.read().as_ref()?.decisions.get(&id).copied()
     }
 }
 
@@ -86,17 +90,17 @@ pub(super) fn admit(registers: &Registers, id: PartitionId) -> Result<(), Replic
         return Ok(());
     }
 
-    match registers.lost_votes.verdict(id) {
+    match registers.lost_votes.decision(id) {
         None => Err(ReplicaError::Failed(UNDECIDED.to_owned())),
-        Some(Verdict::Reported) => Err(ReplicaError::Failed(UNACCEPTED.to_owned())),
-        Some(Verdict::Harmless | Verdict::Accepted) => Ok(()),
+        Some(Decision::Reported) => Err(ReplicaError::Failed(UNACCEPTED.to_owned())),
+        Some(Decision::Harmless | Decision::Accepted) => Ok(()),
     }
 }
 
 /// Returns whether this node has lost a partition, and no operator has accepted that.
 pub(super) fn has_lost(registers: &Registers, id: PartitionId) -> bool {
     !registers.lost_votes.is_over()
-        && registers.lost_votes.verdict(id) != Some(Verdict::Accepted)
+        && registers.lost_votes.decision(id) != Some(Decision::Accepted)
         && may_have_keys(registers)
         && is_learner(registers, &registers.cluster.view(), id)
 }
@@ -128,7 +132,7 @@ pub(super) async fn review(registers: &Registers) -> Result<(), Error> {
     let may_gain = view.next.is_some() || !view.current.contains(registers.me);
     let is_over = !(may_gain && saved_state::has_disk_loss(&registers.store)?)
         && has_nothing_to_regain(registers, &view).await;
-    let verdicts = match is_over {
+    let decisions = match is_over {
         true => BTreeMap::new(),
         false => judge(registers, &view, &removed).await?,
     };
@@ -143,7 +147,7 @@ pub(super) async fn review(registers: &Registers) -> Result<(), Error> {
         saved_state::save_disk_loss(&registers.store, false)?;
         *loss = None;
     } else if let Some(loss) = loss.as_mut() {
-        loss.verdicts.extend(verdicts);
+        loss.decisions.extend(decisions);
     }
     Ok(())
 }
@@ -162,15 +166,15 @@ async fn has_nothing_to_regain(registers: &Registers, view: &View) -> bool {
         && !may_have_keys(registers)
 }
 
-/// Returns the verdicts that are new, once the lost majorities among them are reported.
+/// Returns the decisions that are new, once the lost majorities among them are reported.
 async fn judge(
     registers: &Registers,
     view: &Arc<View>,
     removed: &BTreeSet<NodeId>,
-) -> Result<BTreeMap<PartitionId, Verdict>, Error> {
+) -> Result<BTreeMap<PartitionId, Decision>, Error> {
     let given_up = registers.cluster.given_up();
     let is_accepted = majority_loss::unaccepted(&registers.metadata).is_none();
-    let mut verdicts = BTreeMap::new();
+    let mut decisions = BTreeMap::new();
     let mut undecided = Vec::new();
 
     for id in view
@@ -180,9 +184,11 @@ async fn judge(
     {
         let owners = view.read_ring().owners_of(id);
         let has_consent = is_accepted || owners.iter().any(|owner| given_up.contains(owner));
-        match registers.lost_votes.verdict(id) {
+        match registers.lost_votes.decision(id) {
             None => undecided.push(id),
-            Some(Verdict::Reported) if has_consent => drop(verdicts.insert(id, Verdict::Accepted)),
+            Some(Decision::Reported) if has_consent => {
+                drop(decisions.insert(id, Decision::Accepted))
+            }
             Some(_) => {}
         }
     }
@@ -199,17 +205,17 @@ async fn judge(
 
         let half = view.read_ring().owners_of(tally.partition).len() / 2;
         if tally.lost.len() > half {
-            verdicts.insert(tally.partition, Verdict::Reported);
+            decisions.insert(tally.partition, Decision::Reported);
             lost_nodes.extend(tally.lost);
         } else if tally.lost.len() + tally.silent.len() <= half {
-            verdicts.insert(tally.partition, Verdict::Harmless);
+            decisions.insert(tally.partition, Decision::Harmless);
         }
     }
 
     if !lost_nodes.is_empty() {
         report(registers, lost_nodes).await?;
     }
-    Ok(verdicts)
+    Ok(decisions)
 }
 
 fn earlier_removals(registers: &Registers) -> BTreeSet<NodeId> {

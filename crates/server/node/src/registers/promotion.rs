@@ -96,7 +96,7 @@ async fn compare(mut scan: Scan<'_>, reserve: Reserve) -> Result<(), ReplicaErro
                 }
             } else if !page.agree(slots) {
                 // A round for a value that this node has would serve only the owners that lag. One
-                // with a full disk would lag again afterwards, while each attempt takes room.
+                // with a full disk would lag again afterwards, while each attempt takes space.
                 let settled = page.settled(slots, partition, &scan.acceptors.owners);
                 let expected = match settled {
                     Some(slot) if slot == ballots_at(registers.me, slots) => continue,

@@ -134,7 +134,7 @@ pub(super) async fn submit(
         });
         std::mem::replace(&mut state.is_served, true)
     };
-    let place = Place {
+    let queue_guard = QueueGuard {
         queue: &queue,
         number,
     };
@@ -151,19 +151,19 @@ pub(super) async fn submit(
     }
 
     // The time is over. A command that is no longer in the queue was answered just now.
-    match place.leave() {
+    match queue_guard.leave() {
         Some(waiter) => Err(waiter.failure(Error::TooLate)),
         None => replied.try_recv().unwrap_or(Err(Error::Interrupted)),
     }
 }
 
 /// Takes a command out of its queue when the caller goes away.
-struct Place<'a> {
+struct QueueGuard<'a> {
     queue: &'a Queue,
     number: u64,
 }
 
-impl Place<'_> {
+impl QueueGuard<'_> {
     fn leave(&self) -> Option<Waiter> {
         let waiter = self.queue.state.lock().remove(self.number)?;
         self.queue.left.notify_one();
@@ -171,7 +171,7 @@ impl Place<'_> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         self.leave();
     }

@@ -100,7 +100,7 @@ impl Refill for RefillProgress {
             self.finish(&complete);
         }
 
-        // A list of many partitions must not use up the room that deletes need.
+        // A list of many partitions must not use up the free space that deletes need.
         if self.unsaved && base.store.engine().check_room().is_ok() {
             self.save(&base.cluster.view().forgotten);
         }

@@ -17,7 +17,7 @@ use crate::cluster::settings::first_use;
 use crate::objects::{Call, ProgramReply, parse};
 
 impl Gate {
-    /// Serves an authorized request whose program is this inquiry.
+    /// Serves an authorized request whose program is this keyspace query.
     pub(super) async fn query_keyspace(
         &self,
         caller: &dyn Caller,

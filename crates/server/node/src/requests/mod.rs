@@ -3,7 +3,7 @@
 //! Every front end calls [`Gate`] as a [`Store`]. It applies these rules to each operation, in this
 //! order:
 //!
-//! | rule | refuses | place |
+//! | rule | refuses | checked by |
 //! |---|---|---|
 //! | role | a caller that may not use the key | [`Caller::authorize`] |
 //! | form | a malformed field, or one beyond a fixed limit | [`parse`] |
@@ -18,7 +18,7 @@
 //!
 //! Only the [`Admitted`](gate::Admitted) that the rules return reads or writes the data of a key.
 //! [`records`] in bulk pass the same rules where they are new writes, and [`programs`] those of ttl
-//! and quota once their result is known. An [`keyspace_query`] has no key, and passes those up to
+//! and quota once their result is known. A [`keyspace_query`] has no key, and passes those up to
 //! the quota. A [`watch`] passes them for each of its reads, and counts once against the quota. A
 //! [`creation`] is an admin command, and passes only the role and the start.
 //!

@@ -12,7 +12,7 @@ use super::data_path::DataPath;
 use crate::base::{keyspaces, lost};
 use crate::repair::expiry;
 
-/// Returns the terms of a client's write in a keyspace that is not linearizable.
+/// Returns the options of a client's write in a keyspace that is not linearizable.
 pub(super) fn write_options(
     keyspace: &KeyspaceSettings,
     repeated: bool,

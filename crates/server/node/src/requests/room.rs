@@ -51,7 +51,7 @@ where
     let state = read(request).await?.state;
     write.options = time.limit(write.options)?;
 
-    // The first attempt of a retried write takes no further room.
+    // A retry replaces the value of its own first attempt, so that value does not count twice.
     let is_replaced = |dot, value: &Value| {
         replaces_all
             || write.context.covers(dot)

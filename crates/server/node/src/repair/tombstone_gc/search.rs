@@ -37,7 +37,7 @@ struct PassStart {
     change: u64,
 }
 
-/// A place in the index of tombstones.
+/// A position in the index of tombstones.
 struct Position {
     partition: PartitionId,
     after: Option<Cursor>,

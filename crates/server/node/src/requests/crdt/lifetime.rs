@@ -30,7 +30,7 @@ use crate::repair::expiry;
 
 /// Greatest number of nodes that a write asks for an extension of an expired key.
 const ASKED_MAX: usize = 12;
-/// That question may take one of so many shares of the time that is left.
+/// That peer request may take the time that is left, divided by this number.
 const PEER_REQUEST_SHARES: u32 = 8;
 
 /// What a request knows of the lifetime of its key.

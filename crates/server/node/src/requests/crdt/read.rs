@@ -41,7 +41,7 @@ pub(super) struct Seen {
     pub(super) content: Content,
     /// Whether no replica has a readable copy.
     pub(super) is_lost: bool,
-    /// An owner that has answered, and if possible has room.
+    /// An owner that has answered, and if possible has free space.
     pub(super) owner: Option<NodeId>,
 }
 

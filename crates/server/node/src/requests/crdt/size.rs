@@ -154,7 +154,7 @@ impl CrdtRequest<'_> {
 
     /// Returns at least one part of the beginning of a range. Reads the lifetime beside the sums.
     async fn compare(&mut self, kind: Kind, range: &ItemRange) -> Result<Vec<Part>, Error> {
-        // Release 0.1.1 does not know the question, and the stamps of a counter are in no sum.
+        // Release 0.1.1 does not know this peer request, and the stamps of a counter are in no sum.
         let has_sums = self.core.has_format_11() && kind != Kind::Counter;
         let now_ms = expiry::hidden_until_ms(&self.core.clock).ok();
         let Some(now_ms) = now_ms.filter(|_| has_sums) else {

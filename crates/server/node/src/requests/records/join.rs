@@ -85,20 +85,20 @@ impl Gate {
 
     pub(super) async fn join(&self, steps: &mut [Step]) {
         let mut joins = Vec::new();
-        let mut places = Vec::new();
+        let mut step_indices = Vec::new();
         for (at, step) in steps.iter().enumerate() {
             let record = &step.record;
             if let Some(state) = record.state.clone().filter(|_| step.outcome.is_ok()) {
                 let options = options(&record.settings, record.settings.write_copies());
                 joins.push((record.key.clone(), state, options));
-                places.push(at);
+                step_indices.push(at);
             }
         }
 
         let mut joined = self.core.coordinator.join_all(joins.into_iter());
         while let Some((at, result)) = joined.next().await {
             if let Err(error) = result {
-                steps[places[at]].outcome = Err(error.into());
+                steps[step_indices[at]].outcome = Err(error.into());
             }
         }
     }

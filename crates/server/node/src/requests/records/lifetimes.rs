@@ -79,8 +79,8 @@ pub(super) fn end_of(other: &Record, lifetime: Lifetime) -> Option<Record> {
 /// The lifetime of one key of a batch.
 pub(super) struct Change {
     key: ObjectKey,
-    /// The places of the steps of its elements.
-    places: Vec<usize>,
+    /// The indices of the steps of its elements.
+    step_indices: Vec<usize>,
     context: CausalContext,
     before: Lifetime,
     /// What the key gets even if its elements are as in the records.
@@ -143,28 +143,33 @@ impl Gate {
 
         let reads = keys
             .iter()
-            .map(|(key, places)| steps[places[0]].read_of(key));
+            .map(|(key, step_indices)| steps[step_indices[0]].read_of(key));
         let found = self.read_present(reads.collect()).await;
 
         let mut plans = Vec::new();
-        for (places, present) in keys.values().zip(found) {
-            let stated = places.iter().find_map(|at| steps[*at].record.stated);
+        for (step_indices, present) in keys.values().zip(found) {
+            let stated = step_indices.iter().find_map(|at| steps[*at].record.stated);
             // A record with a span replaces its key as a whole.
-            let with_span = places.iter().find(|at| steps[**at].record.span.is_some());
-            let record = &steps[*with_span.unwrap_or(&places[0])].record;
+            let with_span = step_indices
+                .iter()
+                .find(|at| steps[**at].record.span.is_some());
+            let record = &steps[*with_span.unwrap_or(&step_indices[0])].record;
             plans.push(async move { self.plan_change(record, present?, stated, mode).await });
         }
         let planned: Vec<_> = stream::iter(plans).buffered(RANGES_AT_ONCE).collect().await;
 
         let mut changes = Vec::new();
-        for (places, change) in keys.into_values().zip(planned) {
-            for at in &places {
+        for (step_indices, change) in keys.into_values().zip(planned) {
+            for at in &step_indices {
                 match &change {
                     Ok(change) => steps[*at].lifetime = change.after,
                     Err(error) => steps[*at].outcome = Err(error.clone().into()),
                 }
             }
-            changes.extend(change.map(|change| Change { places, ..change }));
+            changes.extend(change.map(|change| Change {
+                step_indices,
+                ..change
+            }));
         }
         changes
     }
@@ -201,7 +206,7 @@ impl Gate {
 
             return Ok(Change {
                 key,
-                places: Vec::new(),
+                step_indices: Vec::new(),
                 context: present.context,
                 before,
                 after,
@@ -262,7 +267,7 @@ impl Gate {
         let is_merged = mode.joins() && takes_saved;
         Ok(Change {
             key,
-            places: Vec::new(),
+            step_indices: Vec::new(),
             context: present.context,
             before,
             after,
@@ -321,16 +326,16 @@ impl Gate {
     /// Writes the lifetimes that change. If that fails, so do the steps of the key.
     pub(super) async fn write_lifetimes(&self, steps: &mut [Step], changes: Vec<Change>) {
         let mut writes = Vec::new();
-        let mut places = Vec::new();
+        let mut step_indices = Vec::new();
         for change in changes {
             if let Some(write) = change.write(steps) {
                 writes.push(write);
-                places.push(change.places);
+                step_indices.push(change.step_indices);
             }
         }
 
-        for (places, written) in places.into_iter().zip(self.write_all(writes).await) {
-            for at in places {
+        for (step_indices, written) in step_indices.into_iter().zip(self.write_all(writes).await) {
+            for at in step_indices {
                 let outcome = &mut steps[at].outcome;
                 match (&written, &outcome) {
                     (Err(error), Ok(_)) => *outcome = Err(error.clone().into()),
@@ -346,7 +351,7 @@ impl Change {
     /// Returns `None` if the lifetime stays, as it does if all records of the key are skipped.
     fn write(&self, steps: &[Step]) -> Option<(PutRequest, WriteOptions)> {
         let live = || {
-            let own = self.places.iter().map(|at| &steps[*at]);
+            let own = self.step_indices.iter().map(|at| &steps[*at]);
             own.filter(|step| step.record.is_live())
         };
         let has = |done| live().any(|step| step.outcome == Ok(done));

@@ -108,7 +108,8 @@ impl Gate {
             Some(0) => Some(Duration::ZERO),
             Some(end_ms) => {
                 let left_ms = end_ms.saturating_sub(core.clock.read().time.latest_ms);
-                // Redis clients may set a later end than a put can. The terms below keep it.
+                // Redis clients may set a later end than a put can. The write options below keep
+                // it.
                 let left_ms = match left_ms <= 2 * programs::TTL_MS_MAX {
                     true => left_ms.clamp(1, TTL_MS_MAX),
                     false => left_ms,

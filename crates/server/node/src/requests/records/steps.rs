@@ -97,15 +97,15 @@ impl Gate {
 
     async fn write_planned(&self, steps: &mut [Step]) {
         let mut writes = Vec::new();
-        let mut places = Vec::new();
+        let mut step_indices = Vec::new();
         for (at, step) in steps.iter_mut().enumerate() {
             if step.outcome.is_ok() {
                 writes.append(&mut step.writes);
-                places.resize(writes.len(), at);
+                step_indices.resize(writes.len(), at);
             }
         }
 
-        for (at, written) in places.into_iter().zip(self.write_all(writes).await) {
+        for (at, written) in step_indices.into_iter().zip(self.write_all(writes).await) {
             if let Err(error) = written {
                 steps[at].outcome = Err(error.into());
             }
