@@ -1,5 +1,5 @@
-//! The node as the host of `dynamokv_handoff::repair`. Events of its tasks become the status of
-//! workers, and problems.
+//! Connects anti-entropy and hint delivery, which are in `dynamokv_handoff::repair`, to this node.
+//! The events of their tasks become the status of workers, and problems that operators see.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Passes each change of the store to what is derived from it.
+//! Passes each change of the store to what is derived from it: the Merkle trees, the usage of
+//! quotas and keyspaces, the due queue of tombstones, and the wake-ups of watches.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Deletes expired values.
 //!
 //! The first live replica of a key deletes them like a client that has read them: a newer value
-//! stays, and the tombstone prevents that a replica which was away brings them back. If it does not,
-//! the next one does so a minute later.
+//! stays, and the tombstone prevents that a replica which was away brings them back. If the first
+//! replica does not delete them, the next one does so a minute later.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,7 +1,8 @@
 //! Values that expire: readers stop getting them after their time, and a replica deletes them.
 //!
-//! A ttl is counted from the latest time that it may be at the write. The value is hidden when the
-//! earliest time that it may be has reached the end. So it never ends early, whichever node answers.
+//! The clock of a node gives an interval that contains the true time. A TTL is counted from the end
+//! of that interval at the write. The value is hidden once the start of the interval has reached
+//! its expiry time. So it never expires early, whichever node answers.
 
 pub(crate) mod deletion;
 

@@ -1,4 +1,12 @@
-//! Questions to the members that may hold a copy of a record.
+//! Asks the other members what they hold of some keys, before records are deleted for good.
+//!
+//! Any member may hold an old copy: an owner, a former owner, or a fallback with a hint. That copy
+//! would bring a deleted value back once the tombstone is gone. [`ask`] sends the requests, and
+//! [`answer`](super::answer) is the other side.
+//!
+//! The sweep of expired counters, sets and maps asks in the same way. The
+//! *lifetime* of such a key is the record that holds its expiry time. A member may hold an
+//! *extension*: a later expiry time that has not reached the owners yet.
 
 use std::time::Duration;
 
@@ -22,12 +30,16 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The answer of one member.
 pub(super) struct Vote {
     pub(super) from: NodeId,
-    /// The records that it was asked about.
+    /// The positions in `records` of those that it was asked about.
     pub(super) indices: Vec<usize>,
+    /// For each of these records, whether the member agrees.
     pub(super) answer: Result<Vec<bool>, ReplicaError>,
 }
 
-/// Asks each node about the records for whose tokens it is `needed`.
+/// Asks the other nodes to confirm or to delete records, as `step` says, with one request each.
+///
+/// `needed` returns the nodes to ask about the keys with a ring token. `fence` names the ring of
+/// this node: a member with another ring refuses.
 pub(super) async fn ask(
     gc: &TombstoneGc,
     fence: Fence,
@@ -70,15 +82,16 @@ pub(super) async fn ask(
     votes
 }
 
-/// Returns whether all members are up, and no data moves.
+/// Returns whether all members are up, and no membership change is open.
 pub(crate) fn are_all_present(gc: &TombstoneGc, view: &View) -> bool {
     gc.presence(view).is_complete() || planted::is("extension-not-awaited")
 }
 
-/// Returns those of the lifetimes of which only owners hold anything: the item, or an element.
+/// Returns the lifetimes of those keys of which no member but the owners holds anything: neither
+/// the lifetime nor an element. A read of all owners then misses no extension.
 ///
 /// # Errors
-/// That of a member that has not answered.
+/// The error of the first member that has failed or refused.
 pub(crate) async fn held_by_owners_alone(
     gc: &TombstoneGc,
     view: &View,
@@ -89,13 +102,15 @@ pub(crate) async fn held_by_owners_alone(
     }
 
     let Presence { live, absent, .. } = gc.presence(view);
+    // Absent members are asked too: they may hold a copy, so their silence must be an error.
     let others = |token| {
         let members = live.iter().chain(&absent).copied();
         members
             .filter(|node| !view.current.owners(token).contains(node))
             .collect()
     };
-    // A node that is no owner compares no hash of a lifetime.
+    // The hash is a placeholder. A node that is no owner only checks that it has nothing of the
+    // key.
     let records = Vec::from_iter(lifetimes.into_iter().map(|key| (key, StateHash(0))));
 
     let mut agreed = Vec::new();

@@ -1,4 +1,7 @@
-//! The side of the members that a collector asks.
+//! Answers the *collector* of a partition: the owner that garbage-collects its tombstones.
+//!
+//! The collector asks each member to confirm that it holds nothing older than a tombstone, and
+//! later to delete the tombstone. The [parent module](super) has the steps.
 
 use std::ops::ControlFlow;
 

@@ -1,6 +1,7 @@
 //! Tombstone garbage collection: deletes a tombstone once no node can bring the old value back.
 //!
-//! The first live owner of a partition collects its tombstones. Each goes through these steps:
+//! The first live owner of a partition, its *collector*, collects its tombstones. Each goes through
+//! these steps:
 //!
 //! 1. **Wait** until the operations that began before the delete have ended ([`ripe_after`]).
 //! 2. **Confirm.** Every member is asked, since a fallback or a former owner may have an old value

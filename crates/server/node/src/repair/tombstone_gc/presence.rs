@@ -1,4 +1,7 @@
-//! Which members can take part in the collection, and what they may decide without the others.
+//! Tells which members are up for the garbage collection of tombstones, and what they may decide
+//! without the others.
+//!
+//! The *collector* of a partition is the owner that collects its tombstones: the first live one.
 
 use std::collections::BTreeSet;
 
