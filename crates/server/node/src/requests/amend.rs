@@ -1,5 +1,8 @@
-//! Writes that depend on what their ordinary key has: it is read, and then written with what the
-//! read has found.
+//! Read-modify-write for keys that are not linearizable: the key is read, and then written with
+//! what the read has found. The two steps are not atomic.
+//!
+//! It serves a put or delete that replaces all present values, a put that keeps the present TTL,
+//! and a *touch*, which gives the present value a new TTL.
 
 use std::time::Duration;
 
@@ -37,6 +40,7 @@ pub(super) async fn object(
     mut write_options: WriteOptions,
     r: Option<usize>,
 ) -> Result<Amended, Error> {
+    // Where the last writer wins, a write replaces all earlier ones without having read them.
     if kind == WriteKind::Replace && write_options.last_writer {
         core.prefetch_for(&mut request).await?;
         return core.write(request, write_options).await.map(in_full);
@@ -98,6 +102,7 @@ fn require_owners_in_minority(core: &DataPath, read: &mut GetRequest) {
     read.options.mode = QuorumMode::Strict;
 }
 
+/// Returns the result of a write that has needed no read, or whose read was not degraded.
 fn in_full(reply: PutReply) -> Amended {
     Amended {
         reply,
@@ -117,6 +122,7 @@ async fn replace(
     // The worst result of a put that has not seen a value is a sibling.
     let goes_on_unread = request.value.is_some() && request.options.mode == QuorumMode::Sloppy;
     let degrade = if goes_on_unread {
+        // The read gets half of the time, so that the put can still follow if the read times out.
         read.options.timeout = read.options.timeout.map(|left| left - left / 2);
         Degrade::Always
     } else {

@@ -1,4 +1,5 @@
-//! The parts that the reads and writes of clients pass through.
+//! [`DataPath`] holds the components that the reads and writes of clients use. Its helpers charge
+//! the waits for the local disk to the timeout of a request.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! The rules that a well-formed request must pass, and the access to the data that they grant.
+//! Checks a parsed request against the rules of the node and its keyspace, and then runs it.
+//!
+//! [`Gate::admit`] applies the rules, which the [parent module](super) lists in their order. It
+//! returns an [`Admitted`], whose [`run`](Admitted::run) reads or writes. So no request reaches the
+//! data unchecked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +95,8 @@ impl Gate {
             expiry::check_clock(&core.clock, request)?;
         }
 
-        // Pages follow each other without a pause, so a long listing would never end.
+        // The later pages of a listing do not count against the quota. They follow each other
+        // without a pause, so a long listing would otherwise never end.
         if !matches!(&call, Call::List(listing) if listing.after.is_some() && !listing.is_from_token)
         {
             core.metadata
@@ -226,6 +231,7 @@ impl Gate {
         }
     }
 
+    /// Fills in the R or W of the keyspace where the call names none, and checks it.
     fn quorum(
         &self,
         view: &View,

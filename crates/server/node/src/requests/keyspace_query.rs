@@ -1,4 +1,5 @@
-//! Answers what the front end for Redis asks about a keyspace.
+//! Answers a *keyspace query*, by which the front end for Redis learns the kind and the settings of
+//! a keyspace, and its number of keys.
 
 use bytes::Bytes;
 use dynamokv_api::{

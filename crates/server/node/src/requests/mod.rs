@@ -22,6 +22,16 @@
 //! the quota. A [`watch`] passes them for each of its reads, and counts once against the quota. A
 //! [`creation`] is an admin command, and passes only the role and the start.
 //!
+//! # Terms
+//!
+//! - An *owner* of a key is one of its N replicas.
+//! - A *register* is a key of a linearizable keyspace. Any other key is *ordinary*.
+//! - An *item* is one of many values under one key, ordered by its sort key. An *element* is an
+//!   item that holds a counter, a member of a set or a field of a map.
+//! - A *program* is a list of Redis commands for one key.
+//! - An *incarnation* is one life of a keyspace. Clearing the keyspace begins the next one.
+//! - A *degraded* read has reached too few copies of its key, and so may miss values.
+//!
 //! [`parse`]: crate::objects::parse
 
 mod amend;

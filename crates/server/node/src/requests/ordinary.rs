@@ -1,4 +1,6 @@
-//! What the settings of its keyspace mean for a key that is not linearizable.
+//! Reads of *ordinary* keys, which are those that are not linearizable, and the options of their
+//! writes. The settings of the keyspace give the default quorums, and decide which values a client
+//! sees.
 
 use std::num::NonZeroU32;
 

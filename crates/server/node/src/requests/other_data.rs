@@ -1,4 +1,7 @@
-//! Keeps a plain get, put or delete from passing over the other data of a key that has no value.
+//! Refuses a plain get, put or delete of a key that has no plain value, but data of another type.
+//!
+//! One key can have a plain value, items, and a counter, set or map. Without this check, a get of a
+//! set would answer "not found", and a delete would succeed and leave the set.
 //!
 //! An owner first looks at its own copy, which costs no message. Only what a quorum then confirms
 //! is refused, so a key stays writable while too few replicas answer.
@@ -17,7 +20,7 @@ use crate::base::relayed::reported;
 use crate::objects::crdt::{all_elements, lifetime_and_elements};
 use crate::repair::expiry;
 
-/// Each read of a check may take one of so many shares of the timeout.
+/// Each read of a check may take the timeout divided by this number.
 const SHARES: u32 = 4;
 
 /// The data that makes a call fail.
@@ -126,6 +129,7 @@ async fn check(
         Obstacle::Crdt => (all_elements(), lifetime_and_elements()),
         Obstacle::CrdtOrItems => (ItemRange::default(), ItemRange::default()),
     };
+    // `Some(None)` means that this node is an owner, and that its copy has nothing in the range.
     if let Some(None) = core.find_own_item(key, &own_range, max_wait).await {
         return Ok(());
     }

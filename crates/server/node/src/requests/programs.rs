@@ -1,4 +1,8 @@
-//! Runs commands of Redis in the way of their keyspace.
+//! Runs a *program*: a list of Redis commands for one key. The kind of the keyspace decides how.
+//!
+//! In a linearizable keyspace, a program that writes runs inside a round of Paxos, and so is
+//! atomic. In a last-writer-wins keyspace, this node reads the key, runs the commands, and writes
+//! the result. In a keyspace that keeps siblings, only the reads of a pipeline run as programs.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -110,6 +114,7 @@ pub(super) async fn write_register(
 
 pub(super) async fn decode(core: &DataPath, run: &ProgramCall) -> Result<Program, Error> {
     let encoded = run.program.clone();
+    // A small program is decoded at once. A larger one waits for a turn of its keyspace.
     let decoded = if Outline::of(&encoded).check(heavy::TRIVIAL).is_ok() {
         Program::decode(encoded)
     } else {

@@ -13,8 +13,10 @@ pub(super) fn is_limited(keyspace: &KeyspaceSettings) -> bool {
     keyspace.keys_max.or(keyspace.bytes_max).is_some()
 }
 
-/// Only if the write would not fit as a new key, the key is read to see what the write replaces:
-/// by `read`, unless it is linearizable.
+/// Checks that a write fits into the quotas of its keyspace.
+///
+/// The key is read only if the write would not fit as a new key, to subtract what it replaces.
+/// `read` does that for a key that is not linearizable.
 ///
 /// # Errors
 /// [`Error::QuotaReached`], those of the read, or [`Error::TooLate`] if it took the write's time.

@@ -1,6 +1,8 @@
-//! The numbers of keys in `INFO`, from the first page of a listing.
+//! Estimates the numbers of keys that the Redis command `INFO` shows, from the first page of a
+//! listing.
 //!
-//! Keys are spread evenly over the tokens, so a page that ends early stands for all.
+//! A listing is ordered by the hashes of the keys, which are spread evenly. So a page that covers a
+//! tenth of the hashes has about a tenth of the keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

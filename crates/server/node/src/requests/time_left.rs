@@ -1,4 +1,7 @@
-//! The time of a request that reads before it writes.
+//! Shares one timeout among the steps of a request, such as a read and the write after it.
+//!
+//! Each step gets the time that is left. No step begins after a pause of this process, since the
+//! client may have given up meanwhile.
 
 use std::time::Duration;
 

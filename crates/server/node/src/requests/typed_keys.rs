@@ -1,6 +1,7 @@
 //! Lists every key of a keyspace once, with the types of its data.
 //!
-//! A page may end between the two [entries](keys::entries) of a key, so its last key is read in full.
+//! A listing has up to two [entries](keys::entries) for a key: one for its plain value, and one for
+//! its items. A page may end between the two, so its last key is read in full.
 
 use dynamokv_api::{DataType, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, GetRequest, Options, QuorumMode};

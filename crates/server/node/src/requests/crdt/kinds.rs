@@ -1,4 +1,4 @@
-//! Finds the types of a key, and refuses a request for another one.
+//! Finds out whether a key is a counter, a set or a map, and refuses a request for another one.
 //!
 //! The check takes no lock, so concurrent writes can give a key several types. Each of them then
 //! works as if it were alone.

@@ -1,5 +1,9 @@
 //! Reads and changes the [`Lifetime`] of a key, for the requests of clients.
 //!
+//! The lifetime is the item that holds the expiry time of a whole counter, set or map: its *end*.
+//! Its *start* is when the key last expired, and the elements from before the start are hidden. An
+//! *extension* moves the end to a later time.
+//!
 //! Invariant: a write changes the lifetime before its elements, and is timed within that lifetime.
 //! So its elements expire with the key, and never by an earlier expiry. It removes nothing that has
 //! expired, since a node out of its reach may have extended the key.

@@ -5,6 +5,9 @@
 //! names the type of a key: the key has the [`kinds`] of which it has elements. Its [`lifetime`]
 //! hides the [`expired`] ones until the [`sweep`] removes them. At one node the
 //! requests for a key take turns by [`locks`], and the [`additions`] that wait share a write.
+//!
+//! An *element* is a counter, a member of a set or a field of a map, and is stored as one item. The
+//! *lifetime* of a key is one more item, which holds the expiry time of the whole key.
 
 pub(super) mod additions;
 pub(super) mod expired;

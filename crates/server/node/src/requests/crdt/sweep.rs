@@ -8,6 +8,9 @@
 //! 4. The lifetime is deleted, or marked as swept if the key is in use again. Before it is deleted,
 //!    a string whose own end it overrides is written again without that end.
 //!
+//! The *lifetime* is the item that holds the expiry time of the whole key. An *extension* is a
+//! write that moves this time, and may be on a node that the owners have not heard from.
+//!
 //! Invariant: nothing is removed while any member may have an extension that was not read.
 
 use std::sync::atomic::AtomicU64;

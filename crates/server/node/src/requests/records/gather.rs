@@ -3,8 +3,8 @@
 //! Data only moves towards its owners, and is deleted where it was when they have it. So the members
 //! that may hand something over are asked before the owners: a hint that is delivered meanwhile is
 //! seen in one of the two places. Then one owner of each partition sends its copies, and the others
-//! only those that differ. The copy of a register is a vote, so those also name the ones that they
-//! share.
+//! only those that differ. The copy of a register is a vote that counts towards a majority, so for
+//! registers the other owners also say which of the known copies they have.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ pub(super) struct Gathered {
 pub(super) type Copies = SmallVec<GatheredCopy, 1>;
 
 pub(super) struct GatheredCopy {
-    /// Its place in the order of arrival.
+    /// Its position in the order of arrival.
     pub(super) number: usize,
     /// As in [`OwnCopy`](super::scan::OwnCopy).
     pub(super) state: Bytes,

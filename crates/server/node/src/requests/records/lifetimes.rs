@@ -3,6 +3,10 @@
 //! A lifetime is never joined: its start would hide, or reveal, elements that the other side has
 //! written. Each side's lifetime hides that side's elements, and only the end is carried over.
 //!
+//! The *lifetime* of such a key is the item that holds its expiry time, the *end*. It also has a
+//! *start*, and hides the elements from before that. To *join* is to merge two states, as replicas
+//! do.
+//!
 //! Invariant: a key gets its end before its elements, so that none is stored without it. A string
 //! keeps its end until it is replaced.
 

@@ -1,4 +1,7 @@
-//! Finds and removes the elements that a key has beyond those of a backup or an import.
+//! Removes the elements of a set or map that a backup or an import does not have.
+//!
+//! A record may carry a *span*: a range of sort keys, with the list of all elements that the key is
+//! to have in that range. Any other element in the range is removed.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
-//! Writes the records of ordinary keys and items: batches of reads, a plan, and batches of writes.
+//! Writes the records of a restore or an import to keys that are not linearizable.
+//!
+//! A [`Step`] is the work for one record. The keys of all steps are read as one batch, each step
+//! plans its writes from what was found, and the writes then go out in batches.
 
 use dynamokv_api::Failure;
 use dynamokv_coordinator::{

@@ -1,4 +1,8 @@
-//! What the watches of one read share at a node: wake-ups, and the reads after them.
+//! A *feed* is what the watches of the same read request share at a node: the wake-ups, and the
+//! reads after them. So a change costs about one read, however many watches wait for it.
+//!
+//! A *wake-up* is a notice that the key may have changed. A *cohort* is a group of watches that get
+//! the result of one read.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Weak};

@@ -1,5 +1,8 @@
 //! The subscriptions of this node at one replica, as a state machine without I/O.
 //!
+//! A *token* here is the hash of a key on the ring, not a watch token. To *wake* it makes the
+//! watches of that key read again.
+//!
 //! One message is on its way at a time. A token is woken when its subscription is confirmed, since
 //! it may have changed before. Each failure wakes some tokens in turn: so watches poll, at a bounded
 //! rate, while a replica is down or of a release without subscriptions.

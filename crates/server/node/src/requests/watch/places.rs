@@ -1,5 +1,8 @@
-//! The limit of waiting watches. A keyspace gets only as many places as stay free, so the first one
-//! can take half of them, and the next half of the rest.
+//! Limits the number of watches that wait at this node.
+//!
+//! A *place* is one permit of that limit. A watch takes one, or several if its request is large. A
+//! keyspace may take half of the places that the other keyspaces leave free, so the first one can
+//! take half of all, and the next one half of the rest.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! The reads of a watch: the caller's own, and the *audit* after one that is behind the token.
 //!
-//! Such a read is usually stale. But the cluster may also have forgotten what the caller has seen:
-//! a tombstone was collected, or a write was lost. An audit tells these apart. It asks the other
-//! nodes for a copy, and then reads all owners. Copies move only towards the owners, so it misses
-//! none at the nodes that answer.
+//! A read is *behind* if it is older than what the caller has [seen](super::seen). Such a read is
+//! usually stale. But the cluster may also have forgotten what the caller has seen: a tombstone was
+//! collected, or a write was lost. An audit tells these apart. It asks the other nodes for a copy,
+//! and then reads all owners. Copies move only towards the owners, so it misses none at the nodes
+//! that answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

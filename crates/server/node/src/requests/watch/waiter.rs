@@ -1,4 +1,12 @@
-//! One watch, from its admission to its response.
+//! Runs one watch, from its admission to its response.
+//!
+//! The watch reads, and compares the result with the caller's [token](super::seen). A newer result
+//! is returned, and an equal one makes it wait for a wake-up. An older one is *behind* the token:
+//! the watch then reads again, and [audits](super::read) the key to learn whether the newer state
+//! still exists.
+//!
+//! A watch *in turn* first waits in the [line](super::line) of its key, as the waiter of a lock
+//! does.
 
 use std::sync::Arc;
 use std::time::Duration;
