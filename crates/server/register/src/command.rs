@@ -1,4 +1,7 @@
-//! What a proposer is asked to do, and what it answers.
+//! The [`Command`] that a proposer runs on a register, and the [`Outcome`] that it answers.
+//!
+//! A *slot* here identifies a sequence of writes of one caller. The register keeps the last answer
+//! of each slot, so that a retry is not applied again.
 
 use bytes::Bytes;
 use prost::{Enumeration, Message};

@@ -1,4 +1,8 @@
-//! A vote, reduced to one number.
+//! Reduces a vote to a 64-bit hash, its *digest*, so that owners can compare votes without sending
+//! values.
+//!
+//! The digest covers the accepted ballot and the generations in the [`VoterState`]. Only an owner
+//! whose votes count towards a majority gives one.
 
 use std::num::NonZeroU64;
 

@@ -5,6 +5,10 @@
 //! count. A vote does not count as a voter's if another vote knows a later generation of its
 //! sender, which may have lost its disk after voting.
 //!
+//! Outside a membership change there is one ring, which is *deciding*. During a change, the next
+//! ring is first *filling*: its owners may still lack values. It is deciding once reads have moved
+//! to it.
+//!
 //! Invariant: any two quorums share an owner that remembers its vote, unless a majority has lost
 //! its disks. So the votes of phase 1 include the last value that was chosen.
 

@@ -1,4 +1,7 @@
-//! Ballots and random numbers of this node's proposers.
+//! Generates the ballots of this node's proposers, and their random numbers.
+//!
+//! A *ballot* is the number of one attempt at a round of Paxos. Owners refuse a ballot below one
+//! that they have promised.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -2,6 +2,9 @@
 //! promises or values. That is so after every start, since its disk may be an old copy.
 //!
 //! This module decides when and where. A [promotion](super::promotion) has the steps.
+//!
+//! A *proven voter* is an owner whose votes count towards a majority, since it has caught up with
+//! the other owners after its last start or loss of data.
 
 use std::sync::Arc;
 use std::time::Duration;

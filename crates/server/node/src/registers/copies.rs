@@ -4,6 +4,9 @@
 //! rounds of earlier epochs. One of them then sends the slot, with its receipts and its lease, and
 //! the [acceptor](dynamokv_register::Acceptor::adopt) compares that with the listing.
 //!
+//! A *learner* is an owner whose votes do not count until it has caught up. A value is *chosen*
+//! once a quorum has accepted it, so copying it saves a round of Paxos.
+//!
 //! Invariant: each wanted key is stored and synced, or is returned for a round.
 
 use std::collections::BTreeMap;

@@ -2,6 +2,9 @@
 //!
 //! A digest covers the ballots of all registers, the floor and the generations. It says nothing of
 //! whether its owner votes, so a catch-up takes it only between two pages that show that.
+//!
+//! The *floor* is the promised ballot of all keys without a record. The *generation* of an owner
+//! grows each time that it begins to catch up.
 
 use dynamokv_coordinator::ReplicaError;
 use dynamokv_register::{Outline, VoterState};

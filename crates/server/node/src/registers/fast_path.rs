@@ -8,6 +8,9 @@
 //! All else is left to the [proposer](super::proposer), which asks again for whole votes: at a node
 //! that is no owner, in a membership change, and if votes differ, are missing or are slow. Asking
 //! again is safe, since owners must bear duplicates of any message.
+//!
+//! A *digest* is a hash of a vote. A *proven voter* is an owner that has caught up since its last
+//! start, and so has forgotten no vote.
 
 use std::num::NonZeroU64;
 use std::pin::pin;

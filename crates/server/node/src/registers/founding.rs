@@ -1,4 +1,7 @@
-//! Makes the first voters while a member is away.
+//! Lets the first linearizable keyspace of a cluster start while a member is away.
+//!
+//! An owner is a *learner*, whose votes do not count, until a *catch-up* with the other owners
+//! makes it a *voter*. The *catalog* has the keyspaces that the members have agreed on.
 //!
 //! Before the first linearizable keyspace all owners are learners, so a catch-up needs all of them:
 //! none can tell from its own disk that it has forgotten no vote. But the catalog can.

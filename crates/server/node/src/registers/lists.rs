@@ -1,4 +1,5 @@
-//! Lists of reads or accepts for another owner, which answers each entry by the digest of its vote.
+//! Batches the reads, prepares and accepts that go to another owner. A batch is a *list*, and the
+//! owner answers each of its entries by a *digest*: a hash of its vote.
 //!
 //! Requests of all connections add their entries to the open list. While requests overlap, it is
 //! sent once no other task is ready, so that they share one call, one timer and one wait for a sync.

@@ -19,6 +19,12 @@
 //! - [`salvage`]: the copies of former owners, if all owners are removed.
 //! - [`restore`]: values and versions for a backup, and from one. [`votes`]: reads by a walk.
 //!
+//! An *owner* is a replica of the key. It is a *voter* in a partition if it remembers all its votes
+//! there, and otherwise a *learner*. A voter is *proven* once it has caught up since its last
+//! start. A value is *chosen* once a quorum has accepted it. The *floor* of a partition is the
+//! promised ballot of all keys without a record. A *receipt* is the stored answer to a write, which
+//! its retries get.
+//!
 //! Invariant: only a round writes a voter's register. Hints, anti-entropy and transfers never copy
 //! one, since a copy would count as a vote that its owner has never given.
 

@@ -1,4 +1,7 @@
-//! What the owners have listed of some keys, and what follows from that.
+//! Merges what the owners have listed for one page of a [scan](super::scan), and tells for each key
+//! whether they agree.
+//!
+//! A *slot* is what one owner has of a key: the ballots that it has promised and accepted.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! This node's votes in the reads of all registers of some partitions, from a walk over the store.
+//! Casts this node's read votes for all registers of some partitions at once, as a backup needs
+//! them. They come from a *walk*: one pass over the records of the store.
 //!
 //! They are the votes that the [fast path](super::fast_path) casts key by key, so equal digests of
 //! a majority show that their value is chosen. But a walk takes no lock. So the voter state of a

@@ -3,6 +3,10 @@
 //! Storing a copy is like receiving the accept that made it, only late. But an old key lies below
 //! the floor that the learner has inherited, so the floor cannot protect a forgotten delete here.
 //!
+//! A *learner* is an owner whose votes do not count yet. A value is *chosen* once a quorum has
+//! accepted it. A delete is *forgotten* when its record is removed, and the *floor*, which is the
+//! promise for all keys without a record, is raised above its ballot.
+//!
 //! Invariant: a copy lowers no ballot of a record, and follows no delete that was forgotten while
 //! the copy was on its way.
 

@@ -3,8 +3,10 @@ use prost::Message;
 use super::{Effect, Function, refuse};
 use crate::{Register, Verdict};
 
-/// Takes the place of a write as its retry, and refuses. If that write has come first, its answer
-/// is found instead.
+/// Ends the doubt about a write whose outcome is unknown.
+///
+/// It is sent as a retry of that write. If the write has come first, the caller gets its answer.
+/// Otherwise this refuses, and the stored refusal keeps the write from being applied later.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]
 pub struct Settle {}
