@@ -56,7 +56,8 @@ pub(crate) struct Participants {
 }
 
 impl Barrier {
-    /// Returns the barrier of the open change, if the facts are valid and have one. O(partitions).
+    /// Returns the barrier of the open change, if the ring state is valid and has one.
+    /// O(partitions).
     pub(crate) fn of(ring_state: &RingState) -> Option<Self> {
         let current = ring_state.current_ring().ok()?;
         let next = ring_state.next_ring().ok()??;

@@ -42,7 +42,7 @@ pub struct Candidate {
 /// removals count together.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangePlanner<'a> {
-    /// The cluster facts.
+    /// The ring state.
     pub ring_state: &'a RingState,
     /// Every known node, once.
     pub candidates: &'a [Candidate],

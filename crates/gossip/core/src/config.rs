@@ -35,8 +35,8 @@ pub struct Config {
     /// is heard from. At least one interval.
     pub grace: Duration,
     /// Estimated limit for the digests and deltas in one message, 64 KiB by default. What does not
-    /// fit follows in later rounds, starting with what is furthest behind. Cluster facts count
-    /// towards it; they are sent only when they change. 32 KiB to 16 MiB.
+    /// fit follows in later rounds, starting with what is furthest behind. The ring state counts
+    /// towards the limit, but is sent only when it changes. 32 KiB to 16 MiB.
     pub max_message_bytes: usize,
     /// Number of live peers contacted in each round, 3 by default. 1 to 64.
     pub fanout: usize,

@@ -170,14 +170,14 @@ pub enum Error {
         /// The refused generation.
         given: u64,
     },
-    /// The cluster facts are inconsistent. They come from a faulty or foreign peer, or from a
+    /// The ring state is inconsistent. It comes from a faulty or foreign peer, or from a
     /// damaged file.
     #[error("invalid cluster facts: {reason}")]
     BadRingState {
         /// The inconsistency.
         reason: &'static str,
     },
-    /// Two versions of the facts of one cluster differ in a field that never changes.
+    /// Two versions of the ring state of one cluster differ in a field that never changes.
     #[error("cluster facts differ in {field}")]
     RingStatesDisagree {
         /// Name of the field.
@@ -201,7 +201,7 @@ pub enum Error {
         /// The reason.
         why: StageRefusal,
     },
-    /// The facts do not describe a valid ring.
+    /// The ring state does not describe a valid ring.
     #[error(transparent)]
     Ring(#[from] dynamokv_ring::Error),
     /// The removal could lose acknowledged writes to data that needs most of its owners. Bring a

@@ -26,7 +26,7 @@ pub enum Event {
     },
     /// The profile or key-values of a node changed.
     StateChanged(NodeId),
-    /// The cluster facts changed through gossip.
+    /// The ring state changed through gossip.
     RingStateChanged,
     /// A node left for good. If it is this node, the others removed it.
     Left(NodeId),

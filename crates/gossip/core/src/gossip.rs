@@ -368,7 +368,7 @@ impl Gossip {
     /// Sets a key-value of this node, which all others receive; an empty value deletes it. Returns
     /// whether anything changed. A key means nothing to gossip, except those of membership changes,
     /// such as [`KEY_CHANGE`](crate::KEY_CHANGE), in a cluster that has
-    /// [facts](Self::set_ring_state).
+    /// a [ring state](Self::set_ring_state).
     ///
     /// # Errors
     /// [`Error::TooLong`] for more than 256 bytes of key, 8 KiB of value, or 256 keys; deleted

@@ -109,7 +109,7 @@ pub struct Syn {
     pub buckets: Vec<u32>,
     /// The heartbeats of all nodes.
     pub beats: HeartbeatBlock,
-    /// How much the sender has of the cluster facts.
+    /// How much the sender has of the ring state.
     pub ring_state: RingStateProgress,
 }
 
@@ -124,9 +124,9 @@ pub struct SynAck {
     pub digests: Vec<Digest>,
     /// The heartbeats of all nodes.
     pub beats: HeartbeatBlock,
-    /// How much the sender has of the cluster facts.
+    /// How much the sender has of the ring state.
     pub ring_state: RingStateProgress,
-    /// A part of the facts, if the receiver does not have them.
+    /// A part of the ring state, if the receiver does not have it.
     pub part: Option<RingStatePart>,
     /// The receiver's heartbeat as the sender knew it before this exchange. `None` if it did not
     /// know this generation of the receiver, or if an earlier version sent the message.
@@ -142,7 +142,7 @@ pub struct Ack {
     pub deltas: Vec<Delta>,
     /// The sender's digests of nodes whose states it requests; all zeros for an unknown node.
     pub wanted: Vec<Digest>,
-    /// A part of the facts, if the receiver does not have them.
+    /// A part of the ring state, if the receiver does not have it.
     pub part: Option<RingStatePart>,
 }
 
@@ -265,21 +265,21 @@ pub enum News {
     },
 }
 
-/// How much a node has of the cluster facts.
+/// How much a node has of the ring state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RingStateProgress {
-    /// Digest of the facts that it has.
+    /// Digest of the ring state that it has.
     pub known: Option<RingStateDigest>,
-    /// Digest of the facts that it has received in part, and the number of bytes received.
+    /// Digest of the ring state that it has received in part, and the number of bytes received.
     pub partial: Option<(RingStateDigest, u32)>,
 }
 
-/// A part of the encoded facts, as large as fits into a message.
+/// A part of the encoded ring state, as large as fits into a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingStatePart {
-    /// Digest of the facts.
+    /// Digest of the ring state.
     pub digest: RingStateDigest,
-    /// Size of the encoded facts, in bytes.
+    /// Size of the encoded ring state, in bytes.
     pub total: u32,
     /// Offset of this part.
     pub offset: u32,

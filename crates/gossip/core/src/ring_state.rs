@@ -1,6 +1,6 @@
 //! The replicated state of membership: the current ring, and at most one open change.
 //!
-//! Nodes converge by sending each other their whole facts, and keeping the greater ones. Two
+//! Nodes converge by sending each other their whole ring state, and keeping the greater one. Two
 //! members may propose at the same time. A change takes effect only after *all* needed nodes have
 //! acknowledged it, and until then the proposer with the lower id wins.
 //!
@@ -18,13 +18,13 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::node::TEXT_BYTES_MAX;
 use crate::{Error, Result, Stage, StageMark};
 
-/// Cluster facts: the metadata that all nodes agree on. They are the identity of the cluster, the
+/// The metadata that all nodes agree on: the identity of the cluster, the
 /// ring of the last finished membership change, and the open change.
 ///
-/// Facts are sent as a whole and merge to the greater of two. The greater number of the current
-/// ring wins; with equal numbers, an open change wins over none, and of two competing changes the
-/// one whose proposer has the **lower** id. This is a total order, so merging is commutative,
-/// associative and idempotent.
+/// A ring state is sent as a whole, and a merge keeps the greater of two. The greater number of the
+/// current ring wins; with equal numbers, an open change wins over none, and of two competing
+/// changes the one whose proposer has the **lower** id. This is a total order, so merging is
+/// commutative, associative and idempotent.
 ///
 /// # Why a losing change never gets past the announcement
 /// A change is past `Announced` once every needed node has acknowledged it. Suppose that all
@@ -67,7 +67,7 @@ impl RingState {
     /// Greatest number of members of a ring.
     pub const MEMBERS_MAX: usize = 65_536;
 
-    /// Creates the facts of a new cluster with one member, change number 0.
+    /// Creates the ring state of a new cluster with one member, change number 0.
     ///
     /// # Errors
     /// [`Error::BadRingState`] for an id of 0, an empty or too long name, or a number of partitions
@@ -94,7 +94,7 @@ impl RingState {
         Ok(ring_state)
     }
 
-    /// Checks that the facts are consistent. For facts from a disk or a peer. O(members).
+    /// Checks that a ring state from a disk or a peer is consistent. O(members).
     ///
     /// # Errors
     /// [`Error::BadRingState`] with the inconsistency.
@@ -135,12 +135,12 @@ impl RingState {
 
     /// Keeps the greater of both, as defined above. Returns whether anything changed.
     ///
-    /// This is the plain order, for facts from this node's disk or an operator. Facts of a peer go
-    /// through [`adopt`](Self::adopt).
+    /// This is the plain order, for a ring state from this node's disk or an operator. That of a
+    /// peer goes through [`adopt`](Self::adopt).
     ///
     /// # Errors
     /// [`Error::RingStatesDisagree`] if they belong to different clusters; [`Error::BadRingState`]
-    /// if the other facts are inconsistent.
+    /// if the other ring state is inconsistent.
     pub fn merge(&mut self, other: &RingState) -> Result<bool> {
         if self == other {
             return Ok(false);
@@ -154,8 +154,8 @@ impl RingState {
         Ok(taken)
     }
 
-    /// Merges the facts that the peer `from` sent to node `me`, as far as that peer is trusted with
-    /// them. A finished change is accepted from any node; an open one only
+    /// Merges the ring state that the peer `from` sent to node `me`, as far as that peer is trusted
+    /// with it. A finished change is accepted from any node; an open one only
     /// - from a member of the current ring that is not `fenced` (to be removed on request) and that
     ///   the change open here does not remove;
     /// - and not if `mark`, the stage of this node, is past `Announced` in a competing change.
@@ -215,11 +215,11 @@ impl RingState {
             return Ok(true);
         }
 
-        // In all other cases the greater facts win.
+        // In all other cases the greater ring state wins.
         self.merge(other)
     }
 
-    /// Returns the same facts without the open change.
+    /// Returns the same ring state without the open change.
     #[must_use]
     pub fn without_open(&self) -> Self {
         RingState {
@@ -231,7 +231,7 @@ impl RingState {
     /// Opens a change.
     ///
     /// # Errors
-    /// [`Error::BadRingState`] if one is open already, or the change does not fit these facts.
+    /// [`Error::BadRingState`] if one is open already, or the change does not fit this ring state.
     pub fn open(&mut self, change: Change) -> Result<()> {
         if self.open.is_some() {
             return Err(Error::BadRingState {
@@ -264,7 +264,7 @@ impl RingState {
     /// Returns the ring that places the data.
     ///
     /// # Errors
-    /// [`Error::Ring`] for facts that were not validated.
+    /// [`Error::Ring`] for a ring state that was not validated.
     pub fn current_ring(&self) -> Result<PartitionRing> {
         self.ring_of(&self.current)
     }
@@ -272,7 +272,7 @@ impl RingState {
     /// Returns the ring that the open change leads to, if one is open.
     ///
     /// # Errors
-    /// [`Error::Ring`] for facts that were not validated.
+    /// [`Error::Ring`] for a ring state that was not validated.
     pub fn next_ring(&self) -> Result<Option<PartitionRing>> {
         let next = self.open.as_ref().map(|open| self.ring_of(&open.target));
         next.transpose()
@@ -326,7 +326,7 @@ impl RingState {
         )?)
     }
 
-    /// Checks that both facts belong to one cluster with one history.
+    /// Checks that both ring states belong to one cluster with one history.
     fn agree(&self, other: &RingState) -> Result<()> {
         let disagree = |field| Err(Error::RingStatesDisagree { field });
         if self.cluster_id != other.cluster_id {
@@ -344,7 +344,7 @@ impl RingState {
         Ok(())
     }
 
-    /// Compares by the total order in which the greater facts win a merge.
+    /// Compares by the total order in which the greater ring state wins a merge.
     fn order(&self, other: &RingState) -> Ordering {
         let rank = |ring_state: &RingState| {
             (
@@ -494,7 +494,7 @@ impl FromStr for ChangeId {
     }
 }
 
-/// Digest of the facts of one cluster.
+/// Digest of the ring state of one cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RingStateDigest {
     /// The number of the current ring.
@@ -504,9 +504,9 @@ pub struct RingStateDigest {
 }
 
 impl RingStateDigest {
-    /// Returns whether facts with this digest may be news for a peer with `theirs`. Two competing
-    /// changes may be news for each other: members keep that of the lower proposer, nodes outside
-    /// the ring accept either.
+    /// Returns whether a ring state with this digest may be news for a peer with `theirs`. Two
+    /// competing changes may be news for each other: members keep that of the lower proposer, nodes
+    /// outside the ring accept either.
     pub fn is_news_for(self, theirs: Option<RingStateDigest>) -> bool {
         theirs.is_none_or(|theirs| {
             self.number > theirs.number

@@ -12,7 +12,7 @@ pub struct Snapshot {
     pub members: BTreeMap<NodeId, Seen>,
     /// The nodes that left and are still remembered, by id.
     pub left: Vec<NodeId>,
-    /// Digest of the known cluster facts.
+    /// Digest of the known ring state.
     pub ring_state: Option<RingStateDigest>,
 }
 

@@ -268,8 +268,8 @@ impl<H: ChangeHost> ChangeDriver<H> {
         self.host.hand_over().await
     }
 
-    /// Awaits work of the host. Returns `false` as soon as it must be planned again: the facts have
-    /// changed, or a node that it may wait for was given up.
+    /// Awaits work of the host. Returns `false` as soon as it must be planned again: the ring state
+    /// has changed, or a node that it may wait for was given up.
     async fn unless_outdated(
         &self,
         ring_state: &RingState,
@@ -325,7 +325,8 @@ impl<H: ChangeHost> ChangeDriver<H> {
                     .filter(|open| open.id() == mark.change);
                 gossip.set_stage(mark, change)?;
             }
-            // The facts come last: they withdraw the stage if a rival change has won meanwhile.
+            // The ring state comes last: it withdraws the stage if a rival change has won
+            // meanwhile.
             gossip.set_ring_state(ring_state.clone())
         })?;
         Ok(())

@@ -6,7 +6,7 @@ use crate::{
     Status, WaitReason,
 };
 
-/// The facts and the stage that a node has saved, and by which it routes.
+/// The ring state and the stage that a node has saved, and by which it routes.
 #[derive(Clone)]
 pub(super) struct Position {
     pub(super) ring_state: RingState,
@@ -94,7 +94,7 @@ pub(super) fn plan(
     }
 }
 
-/// Returns the facts of a new cluster, if this node is to create one now.
+/// Returns the ring state of a new cluster, if this node is to create one now.
 fn found(gossip: &Gossip, config: &ChangeConfig) -> Result<Option<RingState>> {
     // A node that replaces a member knows that its cluster exists.
     let may_found = config.replaces.is_none() && gossip.may_bootstrap(&config.seeds);

@@ -1,5 +1,5 @@
-//! Simulates clusters in virtual time. It measures how fast facts spread, how soon a crash is
-//! noticed, how often live nodes are marked as down, and the traffic.
+//! Simulates clusters in virtual time. It measures how fast gossiped values spread, how soon a
+//! crash is noticed, how often live nodes are marked as down, and the traffic.
 //!
 //! ```sh
 //! cargo run --release -p dynamokv-gossip-core --example simulate -- --nodes 10,100,1000

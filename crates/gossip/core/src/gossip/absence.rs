@@ -18,8 +18,8 @@ const KEY_DEFERRED: &str = "change-deferred";
 
 impl Gossip {
     /// Opens the change of `chosen`, on which a majority has agreed by consensus. It replaces a
-    /// competing change that is not past `Announced` here, and none replaces it. Facts of another
-    /// ring are ignored. O(partitions) for a new change.
+    /// competing change that is not past `Announced` here, and none replaces it. A ring state with
+    /// another current ring is ignored. O(partitions) for a new change.
     pub fn set_chosen(&mut self, chosen: &RingState) {
         let Some(ring_state) = &self.ring_state else {
             return;

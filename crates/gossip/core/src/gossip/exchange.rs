@@ -26,7 +26,7 @@ impl Gossip {
     /// [`Error::WrongClusterName`], [`Error::WrongClusterId`], [`Error::NewerFormat`],
     /// [`Error::Outdated`], [`Error::IdConflict`], [`Error::MemberLeft`] or [`Error::LostMemory`]
     /// for a peer that may not communicate with this node; [`Error::BadRingState`] or
-    /// [`Error::RingStatesDisagree`] for invalid facts. Send the peer the
+    /// [`Error::RingStatesDisagree`] for an invalid ring state. Send the peer the
     /// [`refusal`](Error::refusal).
     pub fn handle(&mut self, now: Instant, message: Message) -> Result<Option<Message>> {
         self.advance(now);

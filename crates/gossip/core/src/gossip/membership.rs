@@ -1,9 +1,9 @@
 //! Spreads the [`RingState`] by gossip, and connects the planning of changes to what gossip
 //! knows.
 //!
-//! Peers exchange a digest of their facts. A node whose facts may be news sends them whole, in
-//! parts if they exceed a message. The receiver merges them by [`RingState::adopt`]. Each node's
-//! stage in the open change travels as one of its gossip keys.
+//! Peers exchange a digest of their ring state. A node whose ring state may be new to its peer
+//! sends it whole, in parts if it exceeds a message. The receiver merges it by
+//! [`RingState::adopt`]. Each node's stage in the open change travels as one of its gossip keys.
 //!
 //! Invariant: a gossiped stage counts only for the exact change that its node has saved. It is
 //! withdrawn when that change loses, and ignored for a *former self*: another change with the same
@@ -21,7 +21,7 @@ use crate::{
     RingStateDigest, RingStatePart, RingStateProgress, StageMark, Status, WaitReason,
 };
 
-/// Facts of which only the first part has arrived.
+/// A ring state of which only the first part has arrived.
 #[derive(Debug)]
 pub(super) struct PartialRingState {
     digest: RingStateDigest,
@@ -30,19 +30,19 @@ pub(super) struct PartialRingState {
 }
 
 impl Gossip {
-    /// Returns the cluster facts, or `None` before this node was admitted to the cluster.
+    /// Returns the ring state, or `None` before this node was admitted to the cluster.
     pub fn ring_state(&self) -> Option<&RingState> {
         self.ring_state.as_ref()
     }
 
-    /// Merges facts from this node's disk, or of a cluster that it creates. Returns whether
+    /// Merges a ring state from this node's disk, or of a cluster that it creates. Returns whether
     /// anything changed.
     ///
     /// If your program uses a ring, save these values durably before they are gossiped, and pass
     /// them back at the next start:
     ///
     /// - the generation, which must grow with each start;
-    /// - the cluster facts;
+    /// - the ring state;
     /// - the values of the keys `change` and `remove`, on which other nodes rely.
     ///
     /// To detect stale data directories, let the heartbeat counter continue across restarts
@@ -259,7 +259,7 @@ impl Gossip {
     ///
     /// # Errors
     /// [`Error::BadRingState`] if this node was not admitted yet, another change is open, or the
-    /// change does not fit the facts.
+    /// change does not fit the ring state.
     pub fn open(&mut self, change: Change) -> Result<()> {
         let ring_state = self.ring_state.as_mut().ok_or(Error::BadRingState {
             reason: "this node was not admitted to the cluster yet",
@@ -319,9 +319,9 @@ impl Gossip {
         self.local.set_stage(mark, open)
     }
 
-    /// Returns the digest that tells peers which facts this node has. A digest does not tell former
-    /// selves apart. So while a member is in a former self, the digest omits the open change, which
-    /// makes peers send theirs.
+    /// Returns the digest that tells peers which ring state this node has. A digest does not tell
+    /// former selves apart. So while a member is in a former self, the digest omits the open
+    /// change, which makes peers send theirs.
     fn known_digest(&self) -> Option<RingStateDigest> {
         let ring_state = self.ring_state.as_ref()?;
         let digest = ring_state.digest();
@@ -357,8 +357,8 @@ impl Gossip {
         ring_state.is_some_and(|ring_state| ring_state.digest().is_news_for(theirs.known))
     }
 
-    /// Returns the next part of the facts, at most `bytes_max` bytes, if the peer does not have
-    /// them.
+    /// Returns the next part of the ring state, at most `bytes_max` bytes, if the peer does not
+    /// have it.
     pub(super) fn ring_state_for(
         &self,
         theirs: RingStateProgress,
@@ -388,7 +388,7 @@ impl Gossip {
         })
     }
 
-    /// Stores a part of the facts, and merges them when they are complete.
+    /// Stores a part of the ring state, and merges the whole once it is complete.
     pub(super) fn receive_ring_state_part(
         &mut self,
         from: NodeId,
@@ -405,7 +405,7 @@ impl Gossip {
             return Ok(());
         }
 
-        // Append the part if it continues what has arrived of the same facts.
+        // Append the part if it continues what has arrived of the same ring state.
         let begun = self.partial_ring_state.take();
         let begun = begun.filter(|begun| begun.digest == part.digest && begun.total == part.total);
         let mut bytes = begun.map_or_else(Vec::new, |begun| begun.bytes);
@@ -426,7 +426,7 @@ impl Gossip {
         self.adopt_ring_state(from, read_ring_state(&bytes)?)
     }
 
-    /// Merges the facts of a peer, as far as that peer is trusted with them.
+    /// Merges the ring state of a peer, as far as that peer is trusted with it.
     fn adopt_ring_state(&mut self, from: NodeId, ring_state: RingState) -> Result<()> {
         let fenced = self.removals();
         let me = self.local.id;

@@ -163,7 +163,7 @@ impl Gossip {
         if is_harmless || !(self.rules.needs_most_owners)(self) {
             return Vec::new();
         }
-        // Gossip accepts only facts whose rings can be built.
+        // Gossip accepts only a ring state whose rings can be built.
         let rings = [
             ring_state.current_ring().ok(),
             ring_state.next_ring().ok().flatten(),

@@ -1,4 +1,4 @@
-//! The wire format of cluster facts, which are encoded once and sent in parts. The format on disk
+//! The wire format of the ring state, which is encoded once and sent in parts. The format on disk
 //! is another one, in the `rpc` crate.
 //!
 //! Zones are listed once; a member names its zone by its position in that list. An open change is
@@ -64,7 +64,8 @@ pub(crate) fn write_ring_state(ring_state: &RingState) -> Vec<u8> {
     sink
 }
 
-/// Reads the output of [`write_ring_state`]. The caller checks whether the facts are consistent.
+/// Reads the output of [`write_ring_state`]. The caller checks whether the ring state is
+/// consistent.
 pub(crate) fn read_ring_state(bytes: &[u8]) -> Result<RingState> {
     let mut reader = Reader::new(bytes);
     let cluster_id = reader.fixed64("facts.cluster_id")?;

@@ -1,5 +1,5 @@
-//! Many state machines in virtual time: how facts spread, and that failures are noticed without
-//! false positives.
+//! Many state machines in virtual time: how gossiped values spread, and that failures are noticed
+//! without false positives.
 
 use std::time::Duration;
 

@@ -397,8 +397,8 @@ fn a_change_that_supersedes_another_starts_at_the_first_stage() {
     assert_eq!(progress.next_step(&ring_state, &view), Some(mark(1)));
 }
 
-/// Facts that are possible in one history: at each number, one of a few competing changes, of which
-/// one wins.
+/// Ring states that are possible in one history: at each number, one of a few competing changes, of
+/// which one wins.
 fn ring_state() -> impl Strategy<Value = RingState> {
     (0u64..4, 0u64..4).prop_map(|(number, proposer)| {
         let mut ring_state = bootstrapped(&[1, 2, 3]);

@@ -9,7 +9,7 @@ use dynamokv_ring::{Member, NodeId};
 
 const GENERATION: u64 = 7;
 
-/// Returns the facts of a ring of three.
+/// Returns the ring state of a ring of three.
 fn ring_state() -> RingState {
     let first = Member::new(NodeId(1));
     let mut ring_state = RingState::bootstrap(5, "test", 8, 3, first).unwrap();

@@ -364,7 +364,7 @@ pub(crate) fn lacks_only_latest(store: &ObjectStore) -> Result<bool, Error> {
         .is_some_and(|mark| !mark.is_empty()))
 }
 
-/// Reads the facts of the cluster before the store is opened.
+/// Reads the ring state before the store is opened.
 pub(crate) fn ring_state_in(engine: &dyn Engine) -> Result<Option<RingState>, Error> {
     let bytes = ObjectStore::meta_in(engine, RING_STATE)?;
     Ok(bytes.map(|bytes| decode_ring_state(&bytes)).transpose()?)

@@ -60,7 +60,7 @@ struct ViewInputs {
     mark: Option<StageMark>,
     /// The last stage that this node has [sealed](fences).
     sealed: Option<StageMark>,
-    /// Rebuilt only when the cluster facts change.
+    /// Rebuilt only when the ring state changes.
     rings: ClusterRings,
     /// The number of the latest ring that this node is [prepared](ViewPublisher::allow_ring) for.
     allowed_ring: u64,
@@ -205,15 +205,15 @@ impl ViewPublisher {
             if is_allowed && rings_of != ring_state {
                 match ClusterRings::of(ring_state) {
                     Ok(rings) => inputs.rings = rings,
-                    // Gossip accepts valid facts only.
+                    // Gossip accepts only a valid ring state.
                     Err(error) => {
                         tracing::error!(%error, "invalid ring in the cluster metadata")
                     }
                 }
             }
 
-            // A node saves the facts before it becomes a member. If the first facts that it gets
-            // already list it, its disk was emptied since.
+            // A node saves the ring state before it becomes a member. If the first ring state that
+            // it gets already lists it, its disk was emptied since.
             if was_unknown
                 && ring_state.is_some_and(|ring_state| ring_state.current.contains(self.me))
             {

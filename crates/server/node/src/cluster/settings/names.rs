@@ -14,7 +14,7 @@ pub(crate) const OFF: &str = "off";
 pub(crate) const TOKEN: &str = "token/";
 const CERTIFICATE: &str = "certificate/";
 const BACKUP: &str = "backup/";
-// These three lie below `backup/` in stored catalogs, although they are no facts about backups.
+// These three lie below `backup/` in stored catalogs, although they say nothing about backups.
 const DATABASE: &str = "backup/database/";
 const RESTORE: &str = "backup/restoring/";
 const LOSS_REPORT: &str = "backup/linearizable-loss";
