@@ -6,7 +6,8 @@ use crate::Gossip;
 /// to the same result. By default N never changes, and one copy of a key is enough to keep it.
 #[derive(Clone, Copy, Debug)]
 pub struct RingRules {
-    /// Returns the number of copies (N) that the next change should bring, if one was ordered.
+    /// Returns the number of copies (N) that the next change should bring, if an operator has set
+    /// one.
     pub replicas: fn(&Gossip) -> Option<usize>,
     /// Returns whether some data is lost with a majority of its owners. Removals that would cost a
     /// partition such a majority then wait.

@@ -51,7 +51,7 @@ impl fmt::Display for JointRemoval {
 #[doc(hidden)]
 impl Gossip {
     /// Requests the removal of nodes of the rings, and a new number of copies with it. The program
-    /// must then [order](Self::replicas_to_set) that number.
+    /// must then [set](Self::replicas_to_set) that number.
     ///
     /// # Errors
     /// As for [`request_removal`](Self::request_removal). Nothing is requested then.
@@ -77,9 +77,9 @@ impl Gossip {
         Some(self.joint_removal()?.replicas)
     }
 
-    /// Returns the number that [`RingRules`](crate::RingRules) must order before a joint removal is planned.
-    /// Otherwise the next change would restore the old N. The value is due once all other nodes
-    /// have fenced the dead ones, so that no vote waits for those.
+    /// Returns the number that [`RingRules`](crate::RingRules) must demand before a joint removal
+    /// is planned. Otherwise the next change would restore the old N. The value is due once all
+    /// other nodes have fenced the dead ones, so that no vote waits for those.
     pub fn replicas_to_set(&self) -> Option<usize> {
         let joint = self.joint_removal()?;
         let given_up = self.given_up();

@@ -10,7 +10,7 @@ use crate::{RingMembers, Status};
 
 impl Gossip {
     /// Lets the changes that this node proposes raise N to the number of members, up to `goal`. A
-    /// number that the [rules](crate::RingRules::replicas) order takes precedence.
+    /// number that the [rules](crate::RingRules::replicas) demand takes precedence.
     #[doc(hidden)]
     pub fn grow_replicas_to(&mut self, goal: usize) {
         self.replicas_goal = goal;

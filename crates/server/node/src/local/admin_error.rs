@@ -18,8 +18,8 @@ pub enum AdminError {
     /// The node failed.
     #[error("{0}")]
     Failed(String),
-    /// Too few members have confirmed the order in time. It may take effect; look before you repeat
-    /// it.
+    /// Too few members have confirmed the command in time. It may still take effect, so check
+    /// before you retry it.
     #[error("{0}")]
     Unknown(String),
 }

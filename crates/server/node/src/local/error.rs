@@ -216,11 +216,12 @@ pub enum Error {
         /// Why it is refused.
         reason: String,
     },
-    /// The cluster has not taken an order of the host. Correct what the reason names.
+    /// The cluster has not accepted an admin command of the embedding program. Correct what the
+    /// reason names.
     #[error("cannot {order}: {reason}")]
     #[non_exhaustive]
     Order {
-        /// What was ordered.
+        /// What the command was to do.
         order: &'static str,
         /// Why it is refused, or why its outcome is unknown.
         reason: String,

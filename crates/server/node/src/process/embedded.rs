@@ -30,7 +30,7 @@ use crate::{Error, Node};
 /// Interval between checks of the probe.
 pub(super) const PROBE_EVERY: Duration = Duration::from_millis(50);
 /// Pause after a refused command, whose cause may pass.
-const ORDER_EVERY: Duration = Duration::from_millis(500);
+const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// The server for the program's own calls, with its client. Both outlast a [`Node::recover`].
 pub(super) struct LocalPort {
@@ -244,7 +244,7 @@ pub(super) async fn create_keyspace(
             if error.kind() != ErrorKind::Unknown && !is_starting {
                 return false;
             }
-            sleep(ORDER_EVERY).await;
+            sleep(RETRY_EVERY).await;
         }
     };
 
@@ -259,7 +259,7 @@ pub(super) async fn create_keyspace(
 /// Completes only then, with the reason. The node would otherwise leave at some later join.
 async fn withdraw_if_held(core: &DataPath) -> String {
     loop {
-        sleep(ORDER_EVERY).await;
+        sleep(RETRY_EVERY).await;
         let held = core.cluster.gossip().with(|gossip| gossip.held_leaves());
         if !held.contains(&core.me) {
             continue;

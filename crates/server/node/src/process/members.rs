@@ -1,4 +1,5 @@
-//! What a program learns of its cluster, and the orders that it can give in place of an operator.
+//! What a program learns of its cluster, and the admin commands that it can run in place of an
+//! operator.
 
 use std::sync::Arc;
 
@@ -108,7 +109,7 @@ impl Node {
     /// Accepts the loss that the problem `linearizable-loss` reports, which ends that problem.
     ///
     /// # Errors
-    /// [`Error::Order`] if no loss was reported, or if too few members have confirmed the order.
+    /// [`Error::Order`] if no loss was reported, or if too few members have confirmed the command.
     pub async fn accept_linearizable_loss(&self) -> Result<(), Arc<Error>> {
         let set = self.set(Name::Loss.to_string(), ACCEPTED.to_owned());
         set.await.map_err(refusal("accept the loss"))

@@ -219,8 +219,8 @@ impl Parts {
         catch_up::behind(&self.core.registers, &self.view()).len()
     }
 
-    /// The digest of this node's copy of the catalog, if its votes count there and no order is
-    /// open. Members with equal copies have the same one.
+    /// The digest of this node's copy of the catalog, if its votes count there and no admin command
+    /// is open. Members with equal copies have the same one.
     pub fn settled_catalog(&self) -> Option<u64> {
         self.core.metadata.catalog.settled()
     }

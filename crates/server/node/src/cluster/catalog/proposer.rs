@@ -1,5 +1,5 @@
 //! The Paxos proposer of the catalog: carries out a command that changes the entry of a name, such
-//! as a keyspace, a token or a setting. Messages to operators call a command an *order*.
+//! as a keyspace, a token or a setting.
 //!
 //! 1. **Prepare.** It sends a new ballot to all members. A majority must promise it. Their answers
 //!    are merged into the local record, which then has the latest entry and proposal.

@@ -153,23 +153,23 @@ mod tests {
 
     use super::*;
 
-    /// Two orders that each add their letter, on three members, with every message delivered to any
-    /// majority or to fewer, and copies between members at any time.
+    /// Two commands that each add their letter, on three members, with every message delivered to
+    /// any majority or to fewer, and copies between members at any time.
     #[derive(Clone, Default)]
     struct World {
         members: [CatalogRecord; 3],
-        /// For each order: the members that have granted its phase, and its proposal in phase 2.
-        orders: [(BTreeSet<usize>, CatalogRecord, Option<Entry>); 2],
+        /// For each command: the members that have granted its phase, and its proposal in phase 2.
+        commands: [(BTreeSet<usize>, CatalogRecord, Option<Entry>); 2],
         confirmed: Vec<Entry>,
     }
 
     impl World {
-        fn deliver(&mut self, order: usize, to: usize) {
+        fn deliver(&mut self, command: usize, to: usize) {
             let ballot = Ballot {
                 number: 1,
-                nonce: order as u64,
+                nonce: command as u64,
             };
-            let (granted, found, proposal) = &mut self.orders[order];
+            let (granted, found, proposal) = &mut self.commands[command];
             let request = match proposal.clone() {
                 None => CatalogRecord::prepare("", ballot),
                 Some(proposal) => CatalogRecord::propose("", proposal),
@@ -185,14 +185,14 @@ mod tests {
             }
             let own = found
                 .entry
-                .after(order as u64, 0, 0, Some(order.to_string()));
+                .after(command as u64, 0, 0, Some(command.to_string()));
             let next = found.proposal.clone().map_or(own, |open| *open);
             *granted = BTreeSet::new();
             *proposal = Some(Entry { ballot, ..next });
         }
 
         fn key(&self) -> String {
-            format!("{:?}", (&self.members, &self.orders, &self.confirmed))
+            format!("{:?}", (&self.members, &self.commands, &self.confirmed))
         }
     }
 
@@ -212,7 +212,7 @@ mod tests {
                 match from {
                     // One direction stands for all: the members are alike.
                     2 => next.members[to].merge(world.members[(to + 1) % 3].clone()),
-                    order => next.deliver(order, to),
+                    command => next.deliver(command, to),
                 }
                 if seen.insert(xxhash_rust::xxh3::xxh3_128(next.key().as_bytes())) {
                     open.push(next);

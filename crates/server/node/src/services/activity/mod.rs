@@ -2,8 +2,8 @@
 //!
 //! Requests only count, in [`metrics`](crate::local::metrics). Once a second [`run`] compares the node with
 //! its last look: [`changes`] turns the differences into events, which the [`journal`] keeps, and
-//! [`history`] turns the counts into rates. The journal also gets the [`orders`] of other nodes. The
-//! [`scan`] counts the data while an operator asks for it.
+//! [`history`] turns the counts into rates. The journal also gets the admin commands of other
+//! nodes, from [`orders`]. The [`scan`] counts the data while an operator asks for it.
 
 mod changes;
 mod history;
@@ -79,8 +79,8 @@ pub(crate) async fn run(
         if let Err(error) = activity.journal.save(&base.store).await {
             worker.note(error);
         }
-        for order in base.cluster.gossip().with(|gossip| heard.news(gossip)) {
-            activity.journal.add_unless_known(order);
+        for command in base.cluster.gossip().with(|gossip| heard.news(gossip)) {
+            activity.journal.add_unless_known(command);
         }
 
         let woken = async {

@@ -1,4 +1,5 @@
-//! Passes the latest orders of each node on by gossip, so that their record outlives that node.
+//! Passes the latest admin commands of each node on by gossip, so that their record outlives that
+//! node.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +7,9 @@ use dynamokv_gossip::Gossip;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::pb::ClusterEvent;
 
-/// Its value has a line for each order, the latest first: time, who gave it, and its text.
+/// Its value has a line for each command, the latest first: its time, caller and text.
 pub(crate) const KEY: &str = "orders";
-const ORDERS_MAX: usize = 8;
+const COMMANDS_MAX: usize = 8;
 
 pub(crate) fn event(time_ms: u64, by: &str, text: &str) -> ClusterEvent {
     let end = text
@@ -24,11 +25,11 @@ pub(crate) fn event(time_ms: u64, by: &str, text: &str) -> ClusterEvent {
     }
 }
 
-pub(crate) fn publish(gossip: &mut Gossip, order: &ClusterEvent) {
-    let new = format!("{} {} {}", order.time_ms, order.by, order.text);
+pub(crate) fn publish(gossip: &mut Gossip, command: &ClusterEvent) {
+    let new = format!("{} {} {}", command.time_ms, command.by, command.text);
     let earlier = gossip.kv(gossip.id(), KEY).unwrap_or_default().lines();
-    let lines = Vec::from_iter([&*new].into_iter().chain(earlier).take(ORDERS_MAX));
-    // If gossip has no room for another key, this node alone keeps the order.
+    let lines = Vec::from_iter([&*new].into_iter().chain(earlier).take(COMMANDS_MAX));
+    // If gossip has no room for another key, this node alone keeps the command.
     let _ = gossip.set_kv(KEY, lines.join("\n"));
 }
 
@@ -37,7 +38,7 @@ pub(crate) fn publish(gossip: &mut Gossip, order: &ClusterEvent) {
 pub(super) struct Heard(BTreeMap<NodeId, String>);
 
 impl Heard {
-    /// Returns the orders that other nodes have published since the last call. O(members).
+    /// Returns the commands that other nodes have published since the last call. O(members).
     pub(super) fn news(&mut self, gossip: &Gossip) -> Vec<ClusterEvent> {
         let mut news = Vec::new();
         self.0.retain(|id, _| gossip.member(*id).is_some());

@@ -11,7 +11,7 @@ use super::{Answer, Handler, access};
 macro_rules! admin {
     (
         queries { $($call:ident($request:ident) -> $response:ident;)* }
-        orders { $($order:ident($asked:ident) -> $done:ident;)* }
+        commands { $($method:ident($asked:ident) -> $done:ident;)* }
     ) => {
         #[tonic::async_trait]
         impl pb::admin_server::Admin for Handler {
@@ -19,10 +19,10 @@ macro_rules! admin {
                 Ok(Response::new(self.service.$call(request.into_inner()).await?))
             })*
 
-            $(async fn $order(&self, request: Request<pb::$asked>) -> Answer<pb::$done> {
+            $(async fn $method(&self, request: Request<pb::$asked>) -> Answer<pb::$done> {
                 let service = Arc::clone(&self.service);
-                let serve = |order| async move { service.$order(order).await };
-                self.orders.run(request, serve).await
+                let serve = |command| async move { service.$method(command).await };
+                self.commands.run(request, serve).await
             })*
 
             async fn read_local(
@@ -50,7 +50,7 @@ admin! {
         settings(SettingsRequest) -> SettingsResponse;
         keyspace_size(KeyspaceSizeRequest) -> KeyspaceSizeResponse;
     }
-    orders {
+    commands {
         leave(LeaveRequest) -> LeaveResponse;
         snapshot(SnapshotRequest) -> SnapshotResponse;
         remove(RemoveRequest) -> RemoveResponse;

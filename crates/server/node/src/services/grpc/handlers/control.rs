@@ -25,7 +25,7 @@ impl Control for Handler {
 
         let service = Arc::clone(&self.service);
         let serve = |call| async move { service.control(call).await };
-        self.orders.run(request, serve).await
+        self.commands.run(request, serve).await
     }
 }
 

@@ -22,7 +22,7 @@ type Answer<T> = Result<Response<T>, Status>;
 
 struct Handler {
     service: Arc<Services>,
-    orders: AdminCommands,
+    commands: AdminCommands,
 }
 
 /// Adds the services to a server. Its limit of requests applies only to `Records`, so operators
@@ -32,8 +32,8 @@ pub(super) fn add_to(server: ServerBuilder, service: Arc<Services>) -> ServerBui
     let limit = service.core.config.server().client_message_bytes_max() + 4 * Part::BYTES_MAX;
 
     let audit_hook = Arc::clone(&service);
-    let orders = AdminCommands::new(Arc::new(move |by, text| audit_hook.command_ended(by, text)));
-    let handler = Arc::new(Handler { service, orders });
+    let commands = AdminCommands::new(Arc::new(move |by, text| audit_hook.command_ended(by, text)));
+    let handler = Arc::new(Handler { service, commands });
     let handler = || Arc::clone(&handler);
 
     let records = pb::records_server::RecordsServer::from_arc(handler());

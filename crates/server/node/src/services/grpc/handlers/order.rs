@@ -1,4 +1,4 @@
-//! Runs the orders of operators to their end, and records them in the audit log and as events.
+//! Runs admin commands to their end, and records them in the audit log and as events.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ pub(super) trait AdminCommand: Send + 'static {
     const SERVICE: &str = SERVICE_NAME;
     const METHOD: &str;
 
-    /// Returns each subject of the order, with what is to become of it.
+    /// Returns each subject of the command, with what is to become of it.
     fn changes(&self) -> Vec<(String, String)>;
 
-    /// Describes the order for every caller; `None` if it is no event of the cluster.
+    /// Describes the command for every caller; `None` if it is no event of the cluster.
     fn event(&self) -> Option<String> {
         Some(describe(&self.changes()))
     }
@@ -33,19 +33,19 @@ pub(super) trait AdminCommand: Send + 'static {
         None
     }
 
-    /// Returns a part of the order for which the role `maintain` is not enough.
+    /// Returns a part of the command for which the role `maintain` is not enough.
     fn beyond_maintenance(&self) -> Option<&'static str> {
         None
     }
 }
 
-/// The orders in progress. They outlive the calls that gave them, and end with the server.
+/// The admin commands in progress. They outlive the calls that sent them, and end with the server.
 pub(super) struct AdminCommands {
     running: Mutex<JoinSet<()>>,
     audit_hook: AuditHook,
 }
 
-/// Learns who gave an order that has ended, and what it was.
+/// Receives the caller and the description of each command that has ended.
 pub(super) type AuditHook = Arc<dyn Fn(&str, String) + Send + Sync>;
 
 impl AdminCommands {
@@ -56,28 +56,28 @@ impl AdminCommands {
         }
     }
 
-    pub(super) async fn run<O: AdminCommand, F>(
+    pub(super) async fn run<C: AdminCommand, F>(
         &self,
-        request: Request<O>,
-        serve: impl FnOnce(O) -> F,
-    ) -> Result<Response<O::Response>, Status>
+        request: Request<C>,
+        serve: impl FnOnce(C) -> F,
+    ) -> Result<Response<C::Response>, Status>
     where
-        F: Future<Output = Result<O::Response, AdminError>> + Send + 'static,
+        F: Future<Output = Result<C::Response, AdminError>> + Send + 'static,
     {
         let access = access(&request)?.clone();
-        let (_, mut extensions, order) = request.into_parts();
+        let (_, mut extensions, command) = request.into_parts();
         let id = RequestId::current();
         let mut record = Record {
             caller: extensions.remove().unwrap_or_default(),
             identity: access.identity().map(|identity| identity.name().to_owned()),
             request: id.clone(),
-            method: format!("/{}/{}", O::SERVICE, O::METHOD),
-            changes: order.changes(),
+            method: format!("/{}/{}", C::SERVICE, C::METHOD),
+            changes: command.changes(),
             outcome: UNKNOWN.to_owned(),
             audit_hook: None,
         };
         if let Some(identity) = access.identity().filter(|of| !of.has(Role::Operate))
-            && let Some(part) = order.beyond_maintenance()
+            && let Some(part) = command.beyond_maintenance()
         {
             let name = identity.name();
             record.outcome = format!("{name} does not have the role `operate`, which {part} needs");
@@ -93,15 +93,15 @@ impl AdminCommands {
             record.outcome = "a caller cannot deny its own certificate; use another one".to_owned();
             return Err(AdminError::Precondition(record.outcome.clone()).into());
         }
-        // Only now: refused callers must not push the events out.
-        record.audit_hook = order
+        // The hook is set after the checks, so that refused commands displace no other events.
+        record.audit_hook = command
             .event()
             .map(|event| (Arc::clone(&self.audit_hook), event));
         let (answer, answered) = oneshot::channel();
-        let work = access.scope(serve(order));
+        let work = access.scope(serve(command));
         let work = async move {
             let result = work.await;
-            record.finish(result.as_ref().map(O::subject_in));
+            record.finish(result.as_ref().map(C::subject_in));
             // The caller may have stopped waiting.
             let _ = answer.send(result);
         };
@@ -122,7 +122,8 @@ impl AdminCommands {
     }
 }
 
-/// The audit events of an order. Dropping it writes them, so no end of the order goes unrecorded.
+/// The audit events of a command. Dropping it writes them, so no end of the command goes
+/// unrecorded.
 struct Record {
     caller: Caller,
     identity: Option<String>,
@@ -130,7 +131,7 @@ struct Record {
     method: String,
     changes: Vec<(String, String)>,
     outcome: String,
-    /// The witness, and the event to tell it.
+    /// The hook, and the description to pass to it.
     audit_hook: Option<(AuditHook, String)>,
 }
 
@@ -301,7 +302,7 @@ impl AdminCommand for pb::RevokeTokenRequest {
     }
 }
 
-/// The subject of an order about the node that writes the event.
+/// The subject of a command about the node that writes the event.
 const THIS_NODE: &str = "node";
 const DONE: &str = "done";
 const UNKNOWN: &str = "unknown: the node stopped or failed during the admin command";
@@ -330,9 +331,9 @@ mod tests {
         }
     }
 
-    /// Orders a snapshot, and cancels the call in the middle of the work. Returns the audit log,
+    /// Requests a snapshot, and cancels the call in the middle of the work. Returns the audit log,
     /// after the server has run for `lifetime` more.
-    async fn log_of_cancelled_order(lifetime: Duration) -> String {
+    async fn log_of_cancelled_command(lifetime: Duration) -> String {
         let log = Log::default();
         let writer = log.clone();
         let subscriber = tracing_subscriber::fmt().with_ansi(false);
@@ -343,15 +344,15 @@ mod tests {
             name: "monday".into(),
         });
         request.extensions_mut().insert(Access::default());
-        let orders = AdminCommands::new(Arc::new(|_, _| {}));
-        let call = orders.run(request, async |_| {
+        let commands = AdminCommands::new(Arc::new(|_, _| {}));
+        let call = commands.run(request, async |_| {
             sleep(WORK).await;
             Ok(pb::SnapshotResponse::default())
         });
         assert!(timeout(WORK / 2, call).await.is_err());
 
         sleep(lifetime).await;
-        drop(orders);
+        drop(commands);
         sleep(WORK).await;
         String::from_utf8_lossy(&log.0.lock()).into_owned()
     }
@@ -359,7 +360,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_order_outlives_its_call_but_not_its_server_and_is_recorded_either_way() {
         for (lifetime, outcome) in [(WORK, "done"), (Duration::ZERO, "unknown")] {
-            let log = log_of_cancelled_order(lifetime).await;
+            let log = log_of_cancelled_command(lifetime).await;
             let event = format!(r#"subject="snapshot/monday" change="create" outcome="{outcome}"#);
             assert!(log.contains(&event), "{log}");
         }

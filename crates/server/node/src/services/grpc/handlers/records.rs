@@ -51,8 +51,8 @@ impl Backups for Handler {
         request: Request<pb::ReadTokensRequest>,
     ) -> Answer<pb::ReadTokensResponse> {
         let service = Arc::clone(&self.service);
-        let serve = |order| async move { service.read_tokens(order).await };
-        self.orders.run(request, serve).await
+        let serve = |command| async move { service.read_tokens(command).await };
+        self.commands.run(request, serve).await
     }
 
     async fn finish_backup(
@@ -68,8 +68,8 @@ impl Backups for Handler {
         request: Request<pb::RestoreTokensRequest>,
     ) -> Answer<pb::RestoreTokensResponse> {
         let service = Arc::clone(&self.service);
-        let serve = |order| async move { service.restore_tokens(order).await };
-        self.orders.run(request, serve).await
+        let serve = |command| async move { service.restore_tokens(command).await };
+        self.commands.run(request, serve).await
     }
 
     async fn raise_versions(
@@ -77,8 +77,8 @@ impl Backups for Handler {
         request: Request<pb::RaiseVersionsRequest>,
     ) -> Answer<pb::RaiseVersionsResponse> {
         let service = Arc::clone(&self.service);
-        let serve = |order| async move { service.raise_versions(order).await };
-        self.orders.run(request, serve).await
+        let serve = |command| async move { service.raise_versions(command).await };
+        self.commands.run(request, serve).await
     }
 
     async fn checkpoint(
@@ -94,7 +94,7 @@ impl Backups for Handler {
 
         let service = Arc::clone(&self.service);
         let serve = |step: RestoreStep| async move { service.checkpoint(step.checkpoint).await };
-        self.orders.run(request, serve).await
+        self.commands.run(request, serve).await
     }
 }
 
