@@ -5,8 +5,8 @@
 //! only add copies, so the partitions that have their owners are copied meanwhile, unless double
 //! writes would make keys fail that work now.
 //!
-//! A node without room may *defer* the partitions that it gains, and do all else that `Streamed`
-//! asks for. It is then absent only among the new owners of those partitions.
+//! A node without free space may *defer* the partitions that it gains, and do all else that
+//! `Streamed` asks for. It is then absent only among the new owners of those partitions.
 //!
 //! An excused node may still run, and read from the old ring. So before writes leave that ring, the
 //! others *seal* `ReadNew`: they refuse such reads. Decision 0013 has the argument.

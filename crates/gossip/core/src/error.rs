@@ -138,7 +138,7 @@ pub enum Error {
         /// This node.
         id: NodeId,
     },
-    /// Too few members would remain. Bring others back, or repeat the removal without regard to the
+    /// Too few members would remain. Bring others back, or retry the removal without regard to the
     /// majority if they are gone for good. Data that only the removed nodes had may be lost then.
     #[error(
         "without {id} only {} of {members} members would remain ({}), but {} are needed: bring \

@@ -48,7 +48,7 @@ impl Gossip {
         self.barrier().is_some()
     }
 
-    /// Sets the nodes that chosen changes should go on without. A wrong verdict is safe if the
+    /// Sets the nodes that chosen changes should go on without. A wrong guess is safe if the
     /// program refuses requests by [`Stage::oldest_admitted`].
     pub fn set_absent(&mut self, absent: BTreeSet<NodeId>) {
         self.absent = absent;

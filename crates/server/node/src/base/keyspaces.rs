@@ -329,8 +329,8 @@ pub(crate) fn resolve(settings: &KeyspaceSettings, state: State) -> State {
     }
 }
 
-/// Returns the terms of a delete that takes the place of the values that `context` covers. Where
-/// the last writer wins, its tombstone then hides no value that these did not hide.
+/// Returns the write options of a delete that takes the place of the values that `context` covers.
+/// Where the last writer wins, its tombstone then hides no value that these did not hide.
 pub(crate) fn in_place(state: &State, context: &CausalContext) -> WriteOptions {
     let mut write_options = WriteOptions::default();
     if state.context().cut().is_some() {

@@ -39,7 +39,7 @@ pub(crate) fn explain(view: &View, failure: Error) -> Error {
 }
 
 /// Turns [`error`] into the refusal of a write that depends on the lost value: nothing was done,
-/// and a repeat is of no use.
+/// and a retry is of no use.
 pub(crate) fn refusal(mut failure: Error) -> Error {
     if let Error::Reported { kind, .. } = &mut failure
         && *kind == ErrorKind::Damaged

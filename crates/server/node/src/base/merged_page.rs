@@ -1,5 +1,5 @@
 //! One page of a scan, merged from the pages of several nodes. Listings of keys, ranges of items,
-//! the records of a backup and the survey of registers all page by this rule.
+//! the records of a backup and the scan of linearizable keys all page by this rule.
 //!
 //! The nodes begin at the same key, but each stops where its own page is full. Beyond the earliest
 //! of these stops, a key that a node has not listed may still exist there. So the merged page ends

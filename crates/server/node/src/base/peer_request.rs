@@ -1,8 +1,8 @@
-//! The node's own call between peers. Each part declares its questions by [`peer_request!`], and
-//! `services::grpc::peer_requests` answers all of them.
+//! Peer requests: the typed calls that one node makes to another. Each module declares its own by
+//! [`peer_request!`], and `services::grpc::peer_requests` answers all of them.
 //!
-//! A question is encoded as a protobuf message with one field, whose number tells which question it
-//! is. Transports carry it as [`Request::Ask`].
+//! A peer request is encoded as a protobuf message with one field, whose number tells which kind of
+//! request it is. Transports carry it as [`Request::Ask`].
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) trait PeerRequest: Message + Default {
     const NUMBER: u32;
     type Answer: Message + Default;
 
-    /// Asks another node. One that does not know the question returns [`ReplicaError::Failed`].
+    /// Asks another node. One that does not know the request returns [`ReplicaError::Failed`].
     async fn ask(
         self,
         base: &Base,
@@ -42,7 +42,7 @@ pub(crate) trait PeerRequest: Message + Default {
         Self::Answer::decode(Bytes::try_from(response)?).map_err(malformed)
     }
 
-    /// Encodes the answer to this question.
+    /// Encodes the answer to this request.
     fn answer(answer: &Self::Answer) -> Bytes {
         answer.encode_to_vec().into()
     }
@@ -64,7 +64,7 @@ macro_rules! peer_request {
 }
 pub(crate) use peer_request;
 
-/// Returns the number of an encoded question.
+/// Returns the number of an encoded peer request.
 pub(crate) fn number_of(mut request: &[u8]) -> Result<u32, ReplicaError> {
     let (number, _) = prost::encoding::decode_key(&mut request).map_err(malformed)?;
     Ok(number)

@@ -65,9 +65,9 @@ impl Absences {
     }
 }
 
-/// Returns whether a node lacks the room to catch up with the registers that it keeps. Waiting for
-/// it would block the join that relieves it. A full node whose share grows is waited for, so that
-/// the operator can still cancel the change.
+/// Returns whether a node lacks the free space to catch up with the registers that it keeps.
+/// Waiting for it would block the join that relieves it. A full node whose share grows is waited
+/// for, so that the operator can still cancel the change.
 fn is_too_full(gossip: &Gossip, view: &View, id: NodeId) -> bool {
     let is_relieved = || gains::is_relieved(view, id) && !planted::is("full-receiver-awaited");
     reports(gossip, id, Kind::DiskFull)

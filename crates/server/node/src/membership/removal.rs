@@ -11,7 +11,7 @@ use crate::local::admin_error::AdminError;
 use crate::local::audience::Audience;
 use crate::registers::{Registers, lost_votes};
 
-/// The terms of a removal.
+/// The options of a removal.
 pub(crate) struct Removal<'a> {
     pub(crate) registers: &'a Registers,
     /// Accepts that no majority remains, of the members or of the replicas of linearizable keys.

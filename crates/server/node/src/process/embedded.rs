@@ -178,7 +178,8 @@ impl Node {
 
     /// Shuts down a node that has [`ended`](Self::ended) for `reason`, and starts it again if its
     /// store has failed. A damaged database is first rebuilt from what can be read of it; the other
-    /// replicas have the rest. Attempts are repeated, with pauses of 1 to 30 s, until one succeeds.
+    /// replicas have the rest. The node retries, with pauses of 1 to 30 s, until an attempt
+    /// succeeds.
     ///
     /// The node's [clients](Self::client) go on with the new node, and their watches wait for it.
     /// If the damage has destroyed its id, it replaces its former self.
@@ -267,7 +268,7 @@ async fn withdraw_if_held(core: &DataPath) -> String {
 
         let cancelled = cancel::cancel(core, &core.metadata, Scope::Node(core.me), COMMAND_WAIT);
         if cancelled.await.is_ok_and(|it| !it.withdrawn.is_empty()) {
-            // The judge of changes repeats this if it fails.
+            // The worker that decides membership changes retries this if it fails.
             let _ = withdrawal::apply(core, &core.metadata).await;
             return advice::on_stranding_leave(core.members_needed());
         }

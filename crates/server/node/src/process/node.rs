@@ -56,7 +56,7 @@ pub(super) struct Shared {
     pub(super) keyspaces: Mutex<Option<Result<(), Arc<Error>>>>,
 }
 
-/// The latest start. It answers questions until the next one has succeeded.
+/// The latest start. It answers queries until the next one has succeeded.
 pub(super) struct Latest {
     pub(super) parts: Arc<Parts>,
     scrape: Scrape,

@@ -1,4 +1,4 @@
-//! Adds the verdict to the model: the change is committed, or aborted and tried again.
+//! Adds the decision to the model: the change is committed, or aborted and tried again.
 //!
 //! Rival proposers ask the old owners for commit and for abort, and each owner grants one of them.
 //! That stands for the catalog's Paxos. Nodes learn of an abort one by one, and restart at any

@@ -1,4 +1,4 @@
-//! The questions between members about the catalog, and their answers.
+//! The peer requests about the catalog, and their answers.
 
 use std::collections::BTreeMap;
 

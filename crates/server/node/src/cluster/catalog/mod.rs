@@ -243,8 +243,8 @@ impl Catalog {
 
         self.sync().await?;
         Ok(Response {
-            // The standing is read after the merge. If a node has caught up from this one before
-            // the merge, and so lacks this vote, the standing shows the membership change or the
+            // The voter state is read after the merge. If a node has caught up from this one before
+            // the merge, and so lacks this vote, the voter state shows the membership change or the
             // restart for which it did. The proposer then counts no outdated majority.
             voter_state: voter_state(base, fence, flags),
             records: merged.into_iter().collect(),
@@ -386,7 +386,7 @@ impl Catalog {
     }
 }
 
-/// Returns this node's standing towards a request that carries `fence`.
+/// Returns this node's voter state for a request that carries `fence`.
 fn voter_state(base: &Base, fence: Fence, flags: Flags) -> VoterState {
     let view = base.cluster.view();
     let generations = base.cluster.gossip().with(|gossip| {

@@ -75,7 +75,7 @@ struct Broadcast {
     members: Members,
     /// The nodes that have synced the record without reporting a higher ballot.
     reached: BTreeSet<NodeId>,
-    /// The standing of each of these nodes, which decides whether its answer counts as a vote.
+    /// The voter state of each of these nodes, which decides whether its answer counts as a vote.
     answers: Answers,
     /// Whether a node has reported a higher ballot.
     is_outbid: bool,

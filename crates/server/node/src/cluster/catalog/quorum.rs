@@ -1,7 +1,7 @@
 //! Quorums of the catalog: which answers suffice for a Paxos phase, and which for a catch-up.
 //!
 //! - A phase needs the votes of a majority. During a membership change it needs one in each ring
-//!   (joint consensus), except for the verdict on that change.
+//!   (joint consensus), except for the decision on that change.
 //! - A catch-up needs so many voters that the other members are no majority.
 //! - Learners, which may have lost votes, count for neither. But the answers of *all* members of a
 //!   ring always suffice, since no other node could know more. Members that are being removed need

@@ -20,7 +20,7 @@ use crate::base::peer_request::{PeerRequest, peer_request};
 use crate::base::workers::{Ended, Worker};
 use crate::local::problems::Kind;
 
-/// Least patience of a probe. An operator may set `slow-ms` below the time of a healthy sync, to
+/// Shortest timeout of a probe. An operator may set `slow-ms` below the time of a healthy sync, to
 /// hedge reads early.
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
@@ -65,7 +65,7 @@ async fn probe(base: &Base, peer: NodeId, pause: Duration) {
 
     let fault = match ask(base, peer).await.map(|health| health.impairment) {
         Ok(Some(impairment)) => Some((PeerHealth::Impaired, impairment)),
-        // An earlier release does not know the question.
+        // An earlier release does not know this peer request.
         Ok(None) | Err(ReplicaError::Failed(_)) => None,
         Err(error) => Some((PeerHealth::Unreachable, error.to_string())),
     };

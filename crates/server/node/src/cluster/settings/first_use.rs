@@ -1,7 +1,7 @@
 //! The keyspaces of the databases of Redis. The first write to each creates it.
 //!
 //! That write proposes the keyspace as a linearizable one, and is itself refused as not applied:
-//! its sender repeats it. A node makes one such attempt at a time.
+//! its sender retries it. A node makes one such attempt at a time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -48,7 +48,7 @@ pub(crate) enum Name<'a> {
     LossReport,
     /// One of the last membership changes, by its slot.
     Change(u64),
-    /// The verdicts on the last membership changes, and the withdrawn requests.
+    /// The decisions on the last membership changes, and the withdrawn requests.
     Decisions,
     /// A fact about [backups](super::backups).
     Backup(&'a str),

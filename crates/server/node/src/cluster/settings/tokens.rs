@@ -24,20 +24,20 @@ pub(crate) struct ClusterTokens {
     /// What requests are checked against.
     pub(crate) valid: Arc<Tokens>,
     /// The tokens of the catalog, by id.
-    terms: Mutex<BTreeMap<u64, Term>>,
-    /// Counts the changes of `terms`.
+    validities: Mutex<BTreeMap<u64, Validity>>,
+    /// Counts the changes of `validities`.
     version: AtomicU64,
     ids_drawn: AtomicU64,
 }
 
 #[derive(Debug)]
-struct Term {
+struct Validity {
     name_hash: u64,
     /// The end of the validity; 0 if the token is revoked.
     end_s: u64,
 }
 
-impl Term {
+impl Validity {
     fn of(token: &TokenRecord) -> Self {
         Self {
             name_hash: xxh3_64(token.identity.name().as_bytes()),
@@ -58,15 +58,15 @@ impl ClusterTokens {
 
     /// Applies the values of entries.
     pub(super) fn apply(&self, cluster: u64, values: Vec<(u64, Option<String>)>) {
-        let mut terms = self.terms.lock();
+        let mut validities = self.validities.lock();
         self.version
             .fetch_add(values.len() as u64, Ordering::Relaxed);
 
         let records = values.into_iter().map(|(id, value)| {
             let record = value.and_then(|text| text.parse::<TokenRecord>().ok());
             match &record {
-                Some(record) => terms.insert(id, Term::of(record)),
-                None => terms.remove(&id),
+                Some(record) => validities.insert(id, Validity::of(record)),
+                None => validities.remove(&id),
             };
             (id, record)
         });
@@ -75,8 +75,13 @@ impl ClusterTokens {
 
     /// Returns whether at least so many tokens are valid. O(1) while fewer are known.
     pub(crate) fn are_at_least(&self, count: usize, now_s: u64) -> bool {
-        let terms = self.terms.lock();
-        terms.len() >= count && terms.values().filter(|term| term.end_s > now_s).count() >= count
+        let validities = self.validities.lock();
+        validities.len() >= count
+            && validities
+                .values()
+                .filter(|validity| validity.end_s > now_s)
+                .count()
+                >= count
     }
 
     /// A number that changes with the tokens.
@@ -88,9 +93,14 @@ impl ClusterTokens {
     /// outlasts. O(tokens log tokens).
     pub(crate) fn without_successor(&self) -> BTreeMap<u64, u64> {
         let mut latest = BTreeMap::new();
-        for (id, term) in self.terms.lock().iter().filter(|(_, term)| term.end_s > 0) {
-            let known = latest.entry(term.name_hash).or_default();
-            *known = (term.end_s, *id).max(*known);
+        for (id, validity) in self
+            .validities
+            .lock()
+            .iter()
+            .filter(|(_, validity)| validity.end_s > 0)
+        {
+            let known = latest.entry(validity.name_hash).or_default();
+            *known = (validity.end_s, *id).max(*known);
         }
         latest
             .into_values()
@@ -100,8 +110,8 @@ impl ClusterTokens {
 
     /// Returns ascending ids, from `first` on.
     pub(super) fn ids(&self, first: u64, limit: usize) -> Vec<u64> {
-        let terms = self.terms.lock();
-        terms
+        let validities = self.validities.lock();
+        validities
             .range(first..)
             .map(|(id, _)| *id)
             .take(limit)

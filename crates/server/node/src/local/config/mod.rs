@@ -637,7 +637,7 @@ impl NodeConfig {
         Duration::from_millis(self.gossip_interval_ms)
     }
 
-    /// How long writes with an idempotency key are remembered. A repeated write restores the value
+    /// How long writes with an idempotency key are remembered. A retried write restores the value
     /// that it finds, so tombstones must be kept for longer.
     pub(crate) fn idempotency_window(&self) -> Duration {
         let usual = dynamokv_coordinator::Config::default().idempotency_window;

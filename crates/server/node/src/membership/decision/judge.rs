@@ -1,6 +1,6 @@
-//! Proposes the verdict on the open change, and keeps from the planner what earlier ones exclude.
+//! Proposes the decision on the open change, and keeps from the planner what earlier ones exclude.
 //!
-//! The member that proposes changes also proposes verdicts. Any other node proposes a commit that
+//! The member that proposes changes also proposes decisions. Any other node proposes a commit that
 //! is overdue. Only the leader gives a joiner up, so one bad link elsewhere aborts nothing.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The catalog entry with the last verdicts, and with the requests that operators have withdrawn.
+//! The catalog entry with the last decisions, and with the requests that operators have withdrawn.
 //!
 //! Both share one entry, so that a commit sees every earlier withdrawal, and a withdrawal every
 //! earlier commit.
@@ -11,7 +11,7 @@ use prost::Message;
 use crate::cluster::catalog::{Catalog, Entry, Next};
 use crate::cluster::settings::names::Name;
 
-/// Number of verdicts that are kept. A majority refuses a proposer that is further behind.
+/// Number of decisions that are kept. A majority refuses a proposer that is further behind.
 const DECISIONS_MAX: usize = 16;
 const WITHDRAWALS_MAX: usize = 1_024;
 

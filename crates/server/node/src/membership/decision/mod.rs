@@ -1,4 +1,4 @@
-//! The *verdict* on a membership change: commit or abort. Decision 0015 has the argument.
+//! The *decision* on a membership change: commit or abort. Decision 0015 has the argument.
 //!
 //! 1. No node reads from the next ring before the change is committed.
 //! 2. The [`judge`] proposes the commit when all [`joiners`] have their data and answer, and the
@@ -7,7 +7,7 @@
 //! 4. After an abort, the old members are the ring with the number of the change. The requests
 //!    that remain are planned anew, except for each [`withdrawal`].
 //!
-//! Invariant: a change gets one verdict, and until it is committed the old ring has every write.
+//! Invariant: a change gets one decision, and until it is committed the old ring has every write.
 
 pub(crate) mod joiners;
 pub(super) mod judge;
@@ -32,7 +32,7 @@ use crate::membership::choice::{self, Terms};
 pub(super) struct Open {
     pub(super) current: RingMembers,
     pub(super) change: Change,
-    /// `None` if it began before the switch, and needs no verdict.
+    /// `None` if it began before the switch, and needs no decision.
     terms: Option<Terms>,
     fingerprint: u64,
 }

@@ -45,7 +45,7 @@ impl Look {
         for id in last.members.difference(&self.members).filter(is_news) {
             events.push(self.event("leave", *id, format!("{id} left the ring")));
         }
-        // A node that has just met the cluster also learns of verdicts from long ago.
+        // A node that has just met the cluster also learns of decisions from long ago.
         let is_new_abort = |decision: &&Decision| {
             let is_recent = last.members.contains(&self.me) && decision.number >= last.ring;
             is_recent && !decision.is_commit && !last.decisions.contains(decision)

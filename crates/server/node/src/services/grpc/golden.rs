@@ -1,4 +1,4 @@
-//! Golden bytes of the questions between nodes, and of their answers.
+//! Golden bytes of the peer requests, and of their answers.
 
 use dynamokv_handoff::repair::node::decode_request;
 use dynamokv_testkit::golden::{check_fields, from_hex};

@@ -23,7 +23,7 @@ use crate::requests::records::member;
 use crate::requests::records::scan::ScanRecords;
 use crate::requests::watch::subscriptions::{RenewSubscriptions, WakeSubscriber};
 
-/// The questions that never wait for the disk, or that have a thread of their own for it.
+/// The peer requests that never wait for the disk, or that have a thread of their own for it.
 const NON_BLOCKING: [u32; 3] = [
     ProbeHealth::NUMBER,
     RenewSubscriptions::NUMBER,
@@ -48,7 +48,7 @@ impl Services {
         self.core.blocking.run(self.dispatch(fence, request)).await
     }
 
-    /// A number that two questions have is an unreachable pattern here.
+    /// A number that two kinds of peer request have is an unreachable pattern here.
     async fn dispatch(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
         let core = &self.core;
         let metadata = &core.metadata;

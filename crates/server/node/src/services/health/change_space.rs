@@ -1,4 +1,4 @@
-//! Checks whether the open membership change waits for room on a disk.
+//! Checks whether the open membership change waits for free space on a disk.
 
 use dynamokv_coordinator::View;
 use dynamokv_gossip::{Gossip, Stage};
@@ -37,11 +37,11 @@ fn lacking_space(gossip: &Gossip, view: &View, has_registers: bool) -> Vec<(Node
     };
     let holds_up = |id: NodeId| {
         match gains::is_relieved(view, id) {
-            // A disk on which even compaction lacks room takes no vote and no stage.
+            // A disk on which even compaction lacks free space takes no vote and no stage.
             true if reports(gossip, id, Kind::Compaction) => true,
             true => blockers.contains(&id) && shortfall(gossip, id).is_some(),
             false if gains::is_receiver(view, id) => is_streaming(id),
-            // It gains nothing, but its catch-up with the registers needs room too.
+            // It gains nothing, but its catch-up with the registers needs free space too.
             false => blockers.contains(&id) && reports(gossip, id, Kind::Transfers),
         }
     };

@@ -36,7 +36,7 @@ fn shortage(engine: &dyn Engine) -> Option<String> {
         .then(|| format!("writes stop after {} MiB", free_space_bytes >> 20))
 }
 
-/// A disk without any room has a kind of its own.
+/// A disk without any free space is reported as another kind of problem.
 fn is_low(free_space_bytes: u64, data_bytes: u64) -> bool {
     let wanted_bytes = FREE_SPACE_BYTES_MIN.max(data_bytes / 100 * GROWTH_PERCENT);
     (1..wanted_bytes).contains(&free_space_bytes)

@@ -51,7 +51,7 @@ impl StoreProbe {
     }
 
     /// Tests the store once, unless the disk is nearly full. The test's entry would still be
-    /// accepted there, and take room that the node's own state needs.
+    /// accepted there, and take free space that the node's own state needs.
     async fn attempt(&self, store: &ObjectStore, worker: &Worker) {
         if store.engine().check_room().is_err() {
             return;
