@@ -82,7 +82,7 @@ impl NodeState {
 
     /// Returns whether the node is in another change that has the same id, by the fingerprint of
     /// this one. Nodes of older releases do not tell.
-    pub(crate) fn is_in_former_self_of(&self, id: ChangeId, fingerprint: u64) -> bool {
+    pub(crate) fn is_in_namesake_of(&self, id: ChangeId, fingerprint: u64) -> bool {
         self.stage_mark().is_some_and(|mark| mark.change == id)
             && self
                 .value(KEY_CHANGE_FINGERPRINT)

@@ -6,8 +6,8 @@
 //! [`RingState::adopt`]. Each node's stage in the open change travels as one of its gossip keys.
 //!
 //! Invariant: a gossiped stage counts only for the exact change that its node has saved. It is
-//! withdrawn when that change loses, and ignored for a *former self*: another change with the same
-//! id.
+//! withdrawn when that change loses, and ignored for a *namesake*: another change with the same id,
+//! which only its fingerprint tells apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -292,8 +292,8 @@ impl Gossip {
     pub fn change_view(&self) -> ChangeView {
         let open = self.open_change();
         let open = open.map(|open| (open.id(), open.fingerprint()));
-        let in_former_self = |state: &NodeState| {
-            open.is_some_and(|(id, fingerprint)| state.is_in_former_self_of(id, fingerprint))
+        let in_namesake = |state: &NodeState| {
+            open.is_some_and(|(id, fingerprint)| state.is_in_namesake_of(id, fingerprint))
         };
 
         // The mark of a later change does not tell whether the open one was finished or aborted.
@@ -301,7 +301,7 @@ impl Gossip {
             |mark: &StageMark| open.is_some_and(|(id, _)| mark.change.number > id.number);
         let marks = self
             .members()
-            .filter(|state| !in_former_self(state))
+            .filter(|state| !in_namesake(state))
             .filter_map(|state| Some((state.id, state.stage_mark()?)))
             .filter(|(_, mark)| !is_later(mark));
         ChangeView {
@@ -320,8 +320,8 @@ impl Gossip {
     }
 
     /// Returns the digest that tells peers which ring state this node has. A digest does not tell
-    /// former selves apart. So while a member is in a former self, the digest omits the open
-    /// change, which makes peers send theirs.
+    /// two changes with the same id apart. So while a member is in a namesake of the open change,
+    /// the digest omits the open change, which makes peers send theirs.
     fn known_digest(&self) -> Option<RingStateDigest> {
         let ring_state = self.ring_state.as_ref()?;
         let digest = ring_state.digest();
@@ -331,13 +331,13 @@ impl Gossip {
 
         let id = open.id();
         let fingerprint = open.fingerprint();
-        let has_former_self = self.members().any(|state| {
-            state.is_in_former_self_of(id, fingerprint)
+        let has_namesake = self.members().any(|state| {
+            state.is_in_namesake_of(id, fingerprint)
                 && ring_state.current.contains(state.id)
                 && !open.removing.contains(&state.id)
         });
         Some(RingStateDigest {
-            open: digest.open.filter(|_| !has_former_self),
+            open: digest.open.filter(|_| !has_namesake),
             ..digest
         })
     }
@@ -499,7 +499,7 @@ impl Gossip {
         };
         let id = open.id();
         let lost = mark.change.number == id.number && mark.change != id;
-        if lost || self.local.is_in_former_self_of(id, open.fingerprint()) {
+        if lost || self.local.is_in_namesake_of(id, open.fingerprint()) {
             // An empty value is never too long.
             let _ = self.local.set(KEY_CHANGE.to_owned(), String::new());
         }

@@ -93,7 +93,8 @@ impl Node {
             return false;
         };
 
-        // As a real node does, name the exact change again after a restart or a former self.
+        // As a real node does, name the exact change again after a restart or another change with
+        // the same id.
         if let Some(mark) = self.progress.mark()
             && Some(mark.change) == ring_state.open_id()
             && self

@@ -23,7 +23,7 @@ use crate::{Error, NodeConfig};
 const KEY_FORMER_SELVES: &str = "twins";
 /// Keeps the value within the limit of gossip.
 const OPINIONS_MAX: usize = 128;
-/// The former self has the address, but is no former self.
+/// The member has the node's address, but is not certainly its former self.
 const ADDRESS: &str = "address";
 const FORMER_SELF: &str = "former-self";
 const CONSENT: &str = "consent";
