@@ -9,7 +9,8 @@
 //! `Streamed` asks for. It is then absent only among the new owners of those partitions.
 //!
 //! An excused node may still run, and read from the old ring. So before writes leave that ring, the
-//! others *seal* `ReadNew`: they refuse such reads. Decision 0013 has the argument.
+//! others *seal* `ReadNew`: they refuse such reads. Section 0013 of `docs/internals/decisions.md`
+//! shows why that is safe.
 //!
 //! Invariant: whichever nodes are taken for absent, a read by a majority sees each earlier write to
 //! a majority.

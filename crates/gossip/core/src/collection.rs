@@ -1,9 +1,12 @@
-//! Collection of deleted keys.
+//! Garbage collection of the deleted keys in a node's gossiped state.
 //!
-//! A deleted key stays as a tombstone, an empty value, since a delta cannot express absence. When a
-//! node drops tombstones, it gossips a *collection* under [`KEY_COLLECTED`]: the hashes of the keys
-//! that it kept. Any other key with a lower version is gone. So the latest collection replaces all
-//! tombstones before it, for a peer that was away for any time, and no state is sent again.
+//! Gossip sends only the keys that have changed (a *delta*), which cannot express that a key is
+//! absent. So a deleted key stays as a tombstone: an empty value.
+//!
+//! When a node drops its tombstones, it gossips a *collection* under [`KEY_COLLECTED`]: the hashes
+//! of the keys that it has kept. A peer deletes every key that is older than the collection and not
+//! listed in it. The latest collection thus replaces all earlier tombstones, however long the peer
+//! was away, and the state need not be sent again.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +18,7 @@ use crate::{NodeState, Versioned};
 /// The keys that a node had at one version.
 struct Collection<'a> {
     version: u64,
+    /// The hashes of the keys, in hexadecimal.
     kept: BTreeSet<&'a str>,
 }
 
@@ -26,6 +30,7 @@ impl<'a> Collection<'a> {
         }
     }
 
+    /// Returns whether the key was deleted. The collection says nothing about a newer entry.
     fn has_dropped(&self, key: &str, entry: &Versioned) -> bool {
         entry.version < self.version && !self.kept.contains(hash_of(key).as_str())
     }
@@ -40,8 +45,9 @@ impl NodeState {
         }
         self.kv
             .retain(|key, entry| key != KEY_COLLECTED && !is_due(entry));
-        // The last separator keeps the value from being empty, which would be a tombstone.
+
         let kept: Vec<String> = self.kv.keys().map(|key| hash_of(key)).collect();
+        // The last separator keeps the value from being empty, which would be a tombstone.
         let value = kept.join(SEPARATOR) + SEPARATOR;
         self.version += 1;
         let version = self.version;

@@ -1,3 +1,5 @@
+//! The settings of gossip, with their defaults and limits.
+
 use std::time::Duration;
 
 use crate::collection::COLLECTION_BYTES_MAX;

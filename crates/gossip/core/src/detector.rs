@@ -1,3 +1,5 @@
+//! The failure detector: decides from the age of its heartbeats whether a node is down.
+
 use std::time::Duration;
 
 use crate::timestamp::Timestamp;

@@ -1,3 +1,5 @@
+//! The errors of gossip, and the reasons for which a node refuses a peer.
+
 use dynamokv_ring::NodeId;
 
 use crate::{ChangeId, Stage, StageRefusal, Status};

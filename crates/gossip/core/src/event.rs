@@ -1,3 +1,5 @@
+//! The events that gossip reports to the program that drives it.
+
 use std::time::Duration;
 
 use dynamokv_ring::NodeId;

@@ -1,3 +1,5 @@
+//! Writes and reads a set of node ids as a gossiped value.
+
 use std::collections::BTreeSet;
 
 use dynamokv_ring::NodeId;

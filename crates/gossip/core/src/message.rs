@@ -1,3 +1,6 @@
+//! The messages that nodes gossip. `gossip::exchange` explains their sequence, and `wire` their
+//! encoding.
+
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;

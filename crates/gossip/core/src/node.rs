@@ -1,3 +1,5 @@
+//! The state that each node gossips about itself: a fixed profile, and versioned keys with values.
+
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;

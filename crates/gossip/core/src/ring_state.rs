@@ -1,4 +1,5 @@
-//! The replicated state of membership: the current ring, and at most one open change.
+//! The replicated state of membership: the current ring, and at most one *open* change, which has
+//! been proposed and is not finished yet.
 //!
 //! Nodes converge by sending each other their whole ring state, and keeping the greater one. Two
 //! members may propose at the same time. A change takes effect only after *all* needed nodes have

@@ -1,3 +1,5 @@
+//! A copy of what one node knows of the cluster at one moment.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,3 +1,5 @@
+//! The membership status of a node, and its allowed transitions.
+
 use std::fmt;
 use std::str::FromStr;
 

@@ -1,3 +1,5 @@
+//! A compact point in time, for the times that are kept for each node.
+
 use std::time::Duration;
 
 /// A point in time of one state machine, in microseconds. It takes half the memory of an

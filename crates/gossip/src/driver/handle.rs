@@ -1,3 +1,5 @@
+//! The handle by which tasks share the gossip state machine of a node.
+
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 

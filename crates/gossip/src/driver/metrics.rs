@@ -1,3 +1,5 @@
+//! Counters of the gossip traffic of one node.
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

@@ -1,3 +1,5 @@
+//! The background task of gossip: runs the rounds, and sends their messages over the transport.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,3 +1,5 @@
+//! The interface between gossip and the network that carries its messages.
+
 use std::future::{self, Future};
 
 use dynamokv_ring::NodeId;

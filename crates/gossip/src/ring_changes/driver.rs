@@ -4,8 +4,9 @@
 //! [`Stage`]s. A node enters a stage when all have gossiped the one before, except those that are
 //! being removed.
 //!
-//! Invariant: a node gossips a stage only when its duty is done and the stage is on disk. So nodes
-//! are at most one stage apart, also after a crash, and each writes to the ring that any other reads.
+//! Invariant: a node gossips a stage only when the work of that stage is done and the stage is on
+//! disk. So nodes are at most one stage apart, also after a crash, and each writes to the ring that
+//! any other reads.
 
 mod members;
 mod requests;

@@ -1,19 +1,22 @@
 //! Detects a path that drops large datagrams and delivers small ones (an MTU black hole).
 //!
-//! A sender announces each large datagram by a small notice. A datagram that arrives settles all
-//! notices up to its size. So notices pile up only for sizes that keep getting lost, and none come
-//! over a path that is down.
+//! Before a large datagram, its sender sends a small *notice* with the size. The receiver keeps
+//! that size until a datagram of at least this size arrives from the same sender. So notices pile
+//! up only for sizes that keep getting lost. A path that is down delivers no notices, and is not
+//! reported.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// The sizes in the unsettled notices of each sender.
+/// For each sender, the announced sizes that no datagram has reached since.
 #[derive(Default)]
 pub(super) struct Losses(BTreeMap<SocketAddr, Vec<u16>>);
 
 impl Losses {
-    /// Records a notice. If too many before it are unsettled, returns the least of their sizes.
+    /// Records a notice. If too many announced datagrams are missing already, returns the least of
+    /// their sizes, and starts counting anew.
     pub(super) fn announced(&mut self, from: SocketAddr, bytes: u16) -> Option<u16> {
+        // Anything can send to the socket, so the number of senders must be limited.
         if self.0.len() >= SENDERS_MAX && !self.0.contains_key(&from) {
             self.0.pop_first();
         }
@@ -26,6 +29,7 @@ impl Losses {
         sizes.drain(..).min()
     }
 
+    /// Records a datagram. It proves that the path carries all sizes up to its own.
     pub(super) fn arrived(&mut self, from: SocketAddr, bytes: usize) {
         if let Some(sizes) = self.0.get_mut(&from) {
             sizes.retain(|size| usize::from(*size) > bytes);
@@ -36,6 +40,7 @@ impl Losses {
     }
 }
 
+/// Number of missing datagrams after which the next notice causes a report.
 const LOSSES_TO_REPORT: usize = 10;
 const SENDERS_MAX: usize = 1024;
 

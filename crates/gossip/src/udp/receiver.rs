@@ -58,6 +58,7 @@ impl<'a> Receiver<'a> {
             Datagram::Notice { bytes } => {
                 if let Some(bytes) = self.losses.announced(from, bytes) {
                     self.report_loss(from, bytes);
+                    // The sender cannot see the loss by itself.
                     self.udp.send(Datagram::Lost { bytes }, from).await?;
                 }
             }

@@ -1,6 +1,7 @@
-//! Takes a membership change back, and keeps requests out of the next one.
+//! Aborts a membership change, and keeps requests out of the next one.
 //!
-//! The program decides both by consensus. Decision 0015 has the rules.
+//! The program decides both by consensus. Section 0015 of `docs/internals/decisions.md` has the
+//! rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 

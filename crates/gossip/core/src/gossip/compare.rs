@@ -1,4 +1,9 @@
-//! Finds where two views differ, and what to request from the peer.
+//! Finds the nodes of which this node and a peer know different versions, and what to request from
+//! the peer.
+//!
+//! A *view* is all that one node knows of the nodes. It is ordered by the hashes of their ids. A
+//! *span* is a range of these hashes, and the *buckets* are equal spans that cover all of them. A
+//! *digest* has the generation and version that are known of one node.
 
 use dynamokv_ring::NodeId;
 

@@ -3,6 +3,8 @@
 //! An exchange is a scuttlebutt reconciliation. The `Syn` has hashes of the sender's view, by
 //! bucket. The `SynAck` has the versions of the nodes in the buckets that differ. The `Ack` has the
 //! states that the peer lacks, and asks for those that the sender lacks, which a last `Ack` brings.
+//!
+//! [`compare`](super::compare) defines views and buckets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -216,6 +218,7 @@ impl Gossip {
         let sums = self.bucket_hashes(buckets);
         let room = self.config.max_message_bytes / DIGESTS_SHARE;
         let (spans, mut digests) =
+            // Equal views mean that the sender has the latest state of this node too.
             if sums.iter().fold(0, |whole, sums| whole ^ sums.view) == syn.view {
                 self.record_known_version(syn.header.from, self.local.version);
                 Default::default()

@@ -1,5 +1,7 @@
-//! Heartbeats: sent as a block of three bytes a node, which the receiver can use where both sides
-//! know the same nodes.
+//! Sends and receives heartbeats, the counters by which nodes show that they are alive.
+//!
+//! A message has three bytes for each node: the low 16 bits of its heartbeat, and the age of that.
+//! It has no ids, so the receiver can use only the buckets in which both sides know the same nodes.
 
 use std::time::Duration;
 

@@ -77,6 +77,7 @@ impl Gossip {
         })?;
         let change = change.filter(|change| !self.only_closes_vacancies(change))?;
 
+        // A joint removal must set its N and remove all of its nodes in the same change.
         let is_whole = self.joint_removal().is_none_or(|joint| {
             let stays = |id: &NodeId| change.target.contains(*id);
             self.has_replicas_set(joint.replicas) && !joint.nodes.iter().any(stays)
@@ -84,7 +85,8 @@ impl Gossip {
         is_whole.then_some(change)
     }
 
-    /// As [`is_proposer`](Self::is_proposer), among the members that are not absent.
+    /// Returns whether this node is the [proposer](Self::is_proposer) among the members that are
+    /// not absent.
     #[doc(hidden)]
     pub fn leads(&self) -> bool {
         self.with_planner_of_present(|planner| planner.proposer()) == Some(Some(self.local.id))
@@ -371,6 +373,7 @@ impl Gossip {
 
         let digest = ring_state.digest();
         let whole = write_ring_state(ring_state);
+        // Continue where the peer has stopped, unless its first part is of another ring state.
         let begun = theirs.partial.filter(|(partial, _)| *partial == digest);
         let offset = begun.map_or(0, |(_, bytes)| bytes as usize);
         let rest = whole.get(offset..).unwrap_or_default();
@@ -431,6 +434,8 @@ impl Gossip {
         let fenced = self.removals();
         let me = self.local.id;
         let mark = self.local.stage_mark();
+        // A change that consensus has chosen yields to no rival. A node without a ring state takes
+        // an open change only from a member.
         let ignores_change = match &self.ring_state {
             Some(own) => self.is_chosen() && own.current.number == ring_state.current.number,
             None => !ring_state.current.contains(from),

@@ -1,4 +1,7 @@
 //! Reconciliation (scuttlebutt): builds the deltas that a peer lacks, and applies received ones.
+//!
+//! A *delta* has the changes of one node's state after the version `since`, up to `upto`. A
+//! *generation* is one run of a node, and versions count within it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -157,6 +160,8 @@ impl Gossip {
         }
         let state = self.member(id).filter(|_| !their_left)?;
         match their {
+            // The peer knows a later generation. It gets this one only if the later one was refused
+            // here for its stale data directory.
             Some(their) if their.version > 0 && their.generation > state.generation => {
                 let refused = self.peers.get(&id).and_then(|peer| peer.refused);
                 (refused >= Some(their.generation)).then_some(0)
@@ -247,6 +252,7 @@ impl Gossip {
             return;
         };
         let state = Arc::make_mut(&mut peer.state);
+        // The changes between the known version and `since` would be missing for good.
         if since > state.version {
             return;
         }

@@ -1,5 +1,5 @@
-//! Fits the number of members and the number of copies (N) to each other: leaves stop at the
-//! members that requests need, and N grows as members join.
+//! Fits the number of members and the replication factor (N) to each other. A member may not leave
+//! if too few would remain to serve requests, and N grows as members join.
 
 use std::collections::BTreeSet;
 
