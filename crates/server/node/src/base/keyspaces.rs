@@ -1,4 +1,8 @@
-//! The settings and incarnations of keyspaces, as requests look them up.
+//! The table in which requests look up the settings and the incarnation of a keyspace.
+//!
+//! An *incarnation* is one numbered life of a keyspace: a drop or a clear begins the next one, and
+//! the data of the earlier one is deleted in the background. *Late keys* are keys that only absent
+//! members had when the keyspace was created. They are kept in the previous incarnation.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap};

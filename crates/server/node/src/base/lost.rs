@@ -1,5 +1,5 @@
-//! Keys of which no replica has a readable copy. Reading one fails, and a write or a delete that
-//! needs no read ends that.
+//! The errors for a key of which no replica has a readable copy. Reads of such a key fail, until it
+//! is written or deleted by a request that needs no read.
 
 use dynamokv_coordinator::{Error, ErrorKind, View};
 use dynamokv_proto::older_peers;

@@ -1,4 +1,4 @@
-//! Failures that pass from node to node.
+//! Turns the failure of a request on another node into an error of this one.
 
 use dynamokv_api::{Failure, NodeId};
 use dynamokv_coordinator::Error;

@@ -20,6 +20,7 @@ use crate::local::clock::Clock;
 use crate::local::prefetch::{Prefetch, Prefetcher};
 use crate::local::problems::Problems;
 
+/// The services that all parts of a node share, such as its store, clock and transport.
 pub(crate) struct Base {
     pub(crate) me: NodeId,
     pub(crate) config: NodeConfig,

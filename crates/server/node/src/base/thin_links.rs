@@ -1,5 +1,5 @@
-//! Lets background work outlast its timeout while large messages cross a thin link, unless a
-//! membership change waits for the operations of this node.
+//! Lets background work outlast its timeout while large messages cross a link with little
+//! bandwidth, unless a membership change waits for the operations of this node.
 
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ impl Base {
             return first;
         }
 
+        // Operations take turns, so that they do not share the little bandwidth.
         let _alone = self.slow_operation.lock().await;
         let second = Box::pin(operation(UNLIMITED));
         let second = unless_stalled(timeout, || self.last_progress(), second).await;

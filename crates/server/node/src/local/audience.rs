@@ -1,4 +1,5 @@
-//! The reader of advice, who has either commands or methods.
+//! Selects the wording of advice: commands for an operator, or methods for a program that embeds
+//! the node.
 
 /// Who acts on the advice of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Numbers with their nouns, for messages.
+//! Formats a number with its noun, for messages.
 
 use std::fmt::Display;
 

@@ -2,7 +2,8 @@
 //!
 //! A member that is down and has not announced the open change is absent at once. Any other node
 //! gets a grace time: it may only restart, and would lose its transfer. So does a member that is
-//! live but avoided, or too full to catch up with its registers.
+//! live but avoided by requests, or whose disk is too full to catch up with its linearizable keys
+//! (registers).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Creates keyspaces that must be empty at first: linearizable ones, those with a longest ttl, and
-//! last-writer ones under a name that clients can use already.
+//! Creates keyspaces that must be empty at first: linearizable ones, those with a maximum TTL, and
+//! last-writer-wins ones under a name that clients can use already.
 //!
 //! 1. The catalog has the keyspace as pending, so each member that knows it refuses requests.
 //! 2. Each member searches its store at once, so that a keyspace in use is not blocked for long.
@@ -7,7 +7,7 @@
 //! 3. When all members have, each searches again, and reports the keyspace as *empty*.
 //! 4. When all members have, the one with the lowest id opens the keyspace.
 //!
-//! A member that finds a key withdraws the creation. The [`Participants`] says which members are
+//! A member that finds a key withdraws the creation. [`Participants`] says which members are
 //! skipped because they are away. What only they have becomes the *late keys* of the keyspace.
 //!
 //! Invariant: a keyspace opens without keys. The second search begins after all members refuse

@@ -1,4 +1,5 @@
-//! Deletes the data of incarnations that a drop, a clear or a discard has ended.
+//! Deletes the data of the [incarnations](crate::base::keyspaces) of keyspaces that a drop, a clear
+//! or a discard has ended.
 //!
 //! Nothing waits for this: no request reads such data, and no member takes it from another one.
 //! A write that began before the command can still store its own copy until its timeout ends, so a
@@ -27,7 +28,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// A first pass that this process has finished.
 struct FirstPass {
-    /// The number of incarnations that had ended before it.
+    /// The number of the [incarnations](crate::base::keyspaces) of keyspaces that had ended before
+    /// it.
     ended: u64,
     at: Instant,
 }

@@ -1,4 +1,5 @@
-//! Builds the parts of a node from the lowest floor up, and hands each one the parts that it uses.
+//! Builds the parts of a node in the order of their dependencies, and hands each one the parts that
+//! it uses.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Does for a node what its host would otherwise have to: creates its keyspaces, and starts it
-//! again after its removal, so that it [rejoins](crate::recovery::rejoin).
+//! Does for a node what the program that embeds it (its *host*) would otherwise have to: creates
+//! its keyspaces, and starts it again after its removal, so that it
+//! [rejoins](crate::recovery::rejoin).
 //!
 //! The tasks hold the node only while they work, so that dropping it stops it at once.
 

@@ -1,7 +1,9 @@
 //! The checks that a replica needs beyond [`Fence::admit`], since a membership change may leave
 //! nodes behind: the sender of a request, or this one.
 //!
-//! A replica serves senders at the stage before its own, until it *seals* its stage.
+//! Each request between nodes carries a [`Fence`], which tells how far its sender is with
+//! membership changes. A replica serves senders that are one [`Stage`] behind it, until it *seals*
+//! its stage. From then on it refuses them.
 //!
 //! Invariant: once a new owner has copied from this node, this node acknowledges no write or vote
 //! that goes to the old ring alone.

@@ -1,5 +1,5 @@
-//! Builds the node's [`View`] of the cluster from gossip and from the stage of the open membership
-//! change.
+//! Builds the [`View`] by which this node routes requests: the rings, and which nodes are live. It
+//! follows gossip and this node's stage in the open membership change.
 
 mod breakers;
 mod fences;

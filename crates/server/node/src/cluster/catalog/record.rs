@@ -10,7 +10,7 @@
 //! the proposal with the higher ballot unless the entry supersedes it. An acceptor never refuses a
 //! message: the proposer counts the answer as a vote only if the merged promise is its own ballot.
 //!
-//! Invariant: entry and promise never decrease. So records may be repeated, reordered, and copied
+//! Invariant: entry and promise never decrease. So records may be duplicated, reordered, and copied
 //! between members.
 
 use prost::Message;

@@ -1,5 +1,5 @@
 //! What the catalog keeps for backups: the last complete one, and the unfinished restores.
-//! These entries need no vote: their rank is a time, and the later one holds.
+//! These entries need no vote: the entry with the higher rank wins, and their rank is a time.
 
 use dynamokv_storage::Keyspace;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -1,7 +1,7 @@
 //! Which members must know of a drop or a clear before the command ends.
 //!
-//! A member that does not know of it still takes writes for the old incarnation, and deletes them
-//! when it finds out.
+//! A member that does not know of it still takes writes for the old
+//! [incarnation](crate::base::keyspaces), and deletes them when it finds out.
 //!
 //! Invariant: the members that lack a confirmed drop or clear are too few for the write quorum of
 //! the keyspace.

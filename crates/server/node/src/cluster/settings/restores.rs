@@ -1,5 +1,5 @@
 //! The keyspaces with an unfinished restore. Each has a mark in the catalog, whose value is the
-//! incarnation that the restore writes. So a drop or a clear voids it.
+//! [incarnation](crate::base::keyspaces) that the restore writes. So a drop or a clear voids it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Creates, lists and revokes tokens.
+//! Creates, lists and revokes access tokens.
 //!
 //! Each command declares the [record of the token](super::tokens) without a vote, and confirms it.
 //! Invariant: a caller learns the secret of a token only after its record is confirmed.

@@ -1,5 +1,5 @@
-//! Tokens in the catalog. They need no vote: each has a random id, and a revocation outranks all
-//! else.
+//! The access tokens in the catalog. They need no vote: each has a random id, and a revocation
+//! outranks all else.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

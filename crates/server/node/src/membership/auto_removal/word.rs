@@ -1,4 +1,5 @@
-//! Asks the platform which members it has given up.
+//! Asks the platform, such as Kubernetes, which members it no longer runs. The platform has a DNS
+//! name that lists all nodes, and its answer is called its *word*.
 
 use std::collections::BTreeSet;
 

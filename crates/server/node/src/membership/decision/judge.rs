@@ -1,7 +1,9 @@
-//! Proposes the decision on the open change, and keeps from the planner what earlier ones exclude.
+//! The worker that proposes to commit or abort the open membership change. It also tells the
+//! planner of changes which requests the earlier decisions exclude.
 //!
-//! The member that proposes changes also proposes decisions. Any other node proposes a commit that
-//! is overdue. Only the leader gives a joiner up, so one bad link elsewhere aborts nothing.
+//! The *leader* is the member that proposes changes, and it also proposes the decisions. Any other
+//! node proposes a commit that is overdue. Only the leader gives up on a joining node, so one bad
+//! link elsewhere aborts nothing.
 
 use std::sync::Arc;
 
@@ -130,6 +132,7 @@ impl Judge {
             let mut lost = self.joiners.lost(base, open);
             lost.retain(|_| !ignores_joiners);
             match open.forward(base, ledger) {
+                // The change can no longer be aborted, so its joiners need not be ready.
                 Some(why) if is_due || why == Forward::Committed => open.commit(ledger),
                 None if open.is_withdrawn(ledger) => open.abort(ledger, &[]),
                 None if is_ready && lost.is_empty() => open.commit(ledger),
@@ -138,6 +141,7 @@ impl Judge {
             }
         };
 
+        // A vote costs a round of Paxos, so the decision is first tried on the local copy.
         if super::would_change(catalog, decide)
             && let Err(error) = super::update(base, catalog, COMMAND_WAIT, decide).await
         {

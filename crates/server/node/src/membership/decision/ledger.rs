@@ -1,4 +1,5 @@
-//! The catalog entry with the last decisions, and with the requests that operators have withdrawn.
+//! The *ledger*: the catalog entry with the last decisions to commit or abort a membership change,
+//! and with the requests that operators have withdrawn.
 //!
 //! Both share one entry, so that a commit sees every earlier withdrawal, and a withdrawal every
 //! earlier commit.

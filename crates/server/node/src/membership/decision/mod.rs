@@ -1,4 +1,5 @@
-//! The *decision* on a membership change: commit or abort. Decision 0015 has the argument.
+//! Decides whether a membership change is committed or aborted. Section 0015 of
+//! `docs/internals/decisions.md` shows why an abort loses nothing.
 //!
 //! 1. No node reads from the next ring before the change is committed.
 //! 2. The [`judge`] proposes the commit when all [`joiners`] have their data and answer, and the
@@ -32,7 +33,8 @@ use crate::membership::choice::{self, Terms};
 pub(super) struct Open {
     pub(super) current: RingMembers,
     pub(super) change: Change,
-    /// `None` if it began before the switch, and needs no decision.
+    /// What the proposer knew. `None` if the change began before the cluster had switched decisions
+    /// on, and so needs none.
     terms: Option<Terms>,
     fingerprint: u64,
 }
@@ -78,7 +80,7 @@ impl Open {
             .is_some_and(|decision| !decision.is_commit)
     }
 
-    /// Returns why the change only goes forward, if it does.
+    /// Returns why the change can no longer be aborted, or `None` if it can.
     pub(super) fn forward(&self, base: &Base, ledger: &Ledger) -> Option<Forward> {
         if self.terms.is_none() {
             return Some(Forward::BeforeSwitch);
@@ -121,7 +123,7 @@ impl Open {
         self.current.replicas != self.change.target.replicas
     }
 
-    /// Returns whether one of its requests was withdrawn that its proposer took for valid.
+    /// Returns whether one of its requests was withdrawn after its proposer had read the ledger.
     fn is_withdrawn(&self, ledger: &Ledger) -> bool {
         let is_news = |serial| {
             self.terms
@@ -141,7 +143,7 @@ impl Open {
         ledger.add(self.decision_of(true, &[]));
     }
 
-    /// Enters the abort, unless it is there. The change must not [go forward](Self::forward).
+    /// Records the abort, unless the ledger has it. [`forward`](Self::forward) must allow it.
     pub(super) fn abort(&self, ledger: &mut Ledger, lost: &[NodeId]) {
         if self.is_aborted(ledger) {
             return;
@@ -153,6 +155,7 @@ impl Open {
         ledger.add(self.decision_of(false, lost));
 
         for joiner in lost {
+            // A joiner that keeps failing would otherwise be planned and aborted for ever.
             if ledger.aborts_by(*joiner) >= joiners::ABORTS_MAX {
                 ledger.withdraw(*joiner, self.change.target.number);
             }

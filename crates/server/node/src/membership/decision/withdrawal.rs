@@ -1,8 +1,9 @@
 //! Takes back this node's own request, after an operator has cancelled it.
 //!
 //! A request is a part of the node's state: its status, weight and zone. The node may be down when
-//! the request is cancelled, so the planner ignores that state until the node gossips the serial of
-//! the withdrawal. A member returns to its place in the ring, and a joiner leaves.
+//! the request is cancelled, so the planner ignores that state until the node gossips the serial
+//! number that the [ledger](super::ledger) gave the withdrawal. A member returns to its place in
+//! the ring, and a joiner leaves.
 //!
 //! Invariant: the serial is saved with the reverted request, so no later request is taken back.
 

@@ -1,4 +1,5 @@
-//! Tells what has happened between two looks at a node.
+//! Derives events, such as a member that has gone down, by comparing two snapshots of this node's
+//! state. A snapshot is a [`Look`].
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Creates, lists and revokes tokens for operators.
+//! Creates, lists and revokes access tokens for operators.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Keeps the cursors of counts for callers that may not read keys. A cursor has the name of the key
-//! at which its part has ended, so such a caller gets only a handle.
+//! Keeps the cursors of a count of keys, for callers that may not read keys. A cursor contains the
+//! key at which the count continues, so such a caller gets only a handle for it.
 
 use std::collections::VecDeque;
 

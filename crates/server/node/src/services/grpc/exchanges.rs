@@ -1,4 +1,5 @@
-//! Reports to operators how replicas compare.
+//! Reports the progress of anti-entropy to operators: when each partition was last compared with
+//! another replica, and for how long the two have differed.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Tells what this node has seen lately.
+//! Answers the service `Monitor` with the recent [`activity`](crate::services::activity) of this
+//! node.
 
 use std::collections::BTreeMap;
 

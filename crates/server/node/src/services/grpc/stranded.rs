@@ -1,7 +1,8 @@
-//! Searches the cluster for the data that a change of settings would strand.
+//! Searches the cluster for the data that a change of settings would *strand*: it would stay on
+//! disk, but clients could not use it.
 //!
 //! The search has a time limit, so that a large cluster can change settings too. Keys are spread
-//! evenly over the tokens, so a search that ends early misses only rare data.
+//! evenly over the ring, so a search that ends early misses only rare data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! States in the form that clients and operators get.
+//! Converts the stored state of a key into the form that clients and operators get.
 
 use dynamokv_coordinator::ReplicaState;
 use dynamokv_rpc::pb;

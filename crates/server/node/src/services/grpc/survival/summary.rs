@@ -1,5 +1,5 @@
-//! Puts the losses of zones and nodes into a few lines. Zones with like effects share a paragraph, so that the
-//! text does not grow with the cluster.
+//! Summarizes what the loss of each zone or node would cost. Zones with the same effects share a
+//! paragraph, so that the text does not grow with the cluster.
 
 use dynamokv_coordinator::quorum::survival::{Loss, Rule, Survival};
 use dynamokv_rpc::pb;
