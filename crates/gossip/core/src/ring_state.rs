@@ -19,8 +19,8 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::node::TEXT_BYTES_MAX;
 use crate::{Error, Result, Stage, StageMark};
 
-/// The metadata that all nodes agree on: the identity of the cluster, the
-/// ring of the last finished membership change, and the open change.
+/// The metadata that all nodes agree on: the identity of the cluster, the ring of the last finished
+/// membership change, and the open change.
 ///
 /// A ring state is sent as a whole, and a merge keeps the greater of two. The greater number of the
 /// current ring wins; with equal numbers, an open change wins over none, and of two competing

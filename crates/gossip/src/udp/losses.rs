@@ -16,7 +16,7 @@ impl Losses {
     /// Records a notice. If too many announced datagrams are missing already, returns the least of
     /// their sizes, and starts counting anew.
     pub(super) fn announced(&mut self, from: SocketAddr, bytes: u16) -> Option<u16> {
-        // Anything can send to the socket, so the number of senders must be limited.
+        // A sender that is gone never clears its sizes, so the map needs a limit.
         if self.0.len() >= SENDERS_MAX && !self.0.contains_key(&from) {
             self.0.pop_first();
         }

@@ -1,4 +1,6 @@
-//! The partitions that this node gains: by the open change, or by changes that it has missed.
+//! Finds the partitions that this node *gains*, which means that it becomes a replica of them, and
+//! the nodes to copy them from. It gains them by the open membership change, or by changes that it
+//! has missed.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -154,8 +156,8 @@ pub(super) fn partitions(
 pub(super) struct Missed {
     /// The partitions whose data it may lack.
     pub(super) gained: BTreeSet<PartitionId>,
-    /// Those that it has gained by a change that it never announced. Any registers that it has of them are
-    /// from an earlier ownership.
+    /// Those that it has gained by a change that it never announced. Any registers that it has of
+    /// them are from an earlier ownership.
     pub(super) outdated: BTreeSet<PartitionId>,
     /// Whether the catalog lacks one of the changes, so that every partition counts as gained.
     pub(super) lacks_changes: bool,
@@ -173,6 +175,7 @@ pub(super) fn missed(
     let mut ring = complete.current_ring()?;
 
     while ring_state.current.number < now.current.number {
+        // Without the next ring, the node cannot tell what it has gained.
         let Some(target) = choice::ring(catalog, now, ring_state.current.number + 1) else {
             missed.gained.extend(ring.partition_ids());
             missed.lacks_changes = true;
@@ -194,6 +197,7 @@ pub(super) fn missed(
         ring = next;
     }
 
+    // A later change may have taken a gained partition away again.
     let present = now.current_ring()?;
     missed.gained.retain(|id| present.owns(base.me, *id));
     missed.outdated.retain(|id| present.owns(base.me, *id));

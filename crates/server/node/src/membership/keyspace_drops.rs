@@ -28,8 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// A first pass that this process has finished.
 struct FirstPass {
-    /// The number of the [incarnations](crate::base::keyspaces) of keyspaces that had ended before
-    /// it.
+    /// The number of incarnations that had ended before it.
     ended: u64,
     at: Instant,
 }

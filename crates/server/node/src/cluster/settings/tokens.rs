@@ -24,8 +24,8 @@ pub(crate) struct ClusterTokens {
     /// What requests are checked against.
     pub(crate) valid: Arc<Tokens>,
     /// The tokens of the catalog, by id.
-    validities: Mutex<BTreeMap<u64, Validity>>,
-    /// Counts the changes of `validities`.
+    by_id: Mutex<BTreeMap<u64, Validity>>,
+    /// Counts the changes of `by_id`.
     version: AtomicU64,
     ids_drawn: AtomicU64,
 }
@@ -58,15 +58,15 @@ impl ClusterTokens {
 
     /// Applies the values of entries.
     pub(super) fn apply(&self, cluster: u64, values: Vec<(u64, Option<String>)>) {
-        let mut validities = self.validities.lock();
+        let mut by_id = self.by_id.lock();
         self.version
             .fetch_add(values.len() as u64, Ordering::Relaxed);
 
         let records = values.into_iter().map(|(id, value)| {
             let record = value.and_then(|text| text.parse::<TokenRecord>().ok());
             match &record {
-                Some(record) => validities.insert(id, Validity::of(record)),
-                None => validities.remove(&id),
+                Some(record) => by_id.insert(id, Validity::of(record)),
+                None => by_id.remove(&id),
             };
             (id, record)
         });
@@ -75,13 +75,8 @@ impl ClusterTokens {
 
     /// Returns whether at least so many tokens are valid. O(1) while fewer are known.
     pub(crate) fn are_at_least(&self, count: usize, now_s: u64) -> bool {
-        let validities = self.validities.lock();
-        validities.len() >= count
-            && validities
-                .values()
-                .filter(|validity| validity.end_s > now_s)
-                .count()
-                >= count
+        let by_id = self.by_id.lock();
+        by_id.len() >= count && by_id.values().filter(|it| it.end_s > now_s).count() >= count
     }
 
     /// A number that changes with the tokens.
@@ -93,12 +88,7 @@ impl ClusterTokens {
     /// outlasts. O(tokens log tokens).
     pub(crate) fn without_successor(&self) -> BTreeMap<u64, u64> {
         let mut latest = BTreeMap::new();
-        for (id, validity) in self
-            .validities
-            .lock()
-            .iter()
-            .filter(|(_, validity)| validity.end_s > 0)
-        {
+        for (id, validity) in self.by_id.lock().iter().filter(|(_, it)| it.end_s > 0) {
             let known = latest.entry(validity.name_hash).or_default();
             *known = (validity.end_s, *id).max(*known);
         }
@@ -110,8 +100,8 @@ impl ClusterTokens {
 
     /// Returns ascending ids, from `first` on.
     pub(super) fn ids(&self, first: u64, limit: usize) -> Vec<u64> {
-        let validities = self.validities.lock();
-        validities
+        let by_id = self.by_id.lock();
+        by_id
             .range(first..)
             .map(|(id, _)| *id)
             .take(limit)

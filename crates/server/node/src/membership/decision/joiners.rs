@@ -1,4 +1,5 @@
-//! Calls the nodes that want to join, and tells which of them may, and which are *lost*.
+//! Calls the nodes that want to join (*joiners*), and tells which of them may. A joiner is *lost*
+//! if it is removed, stays silent, or keeps restarting during its change.
 //!
 //! Gossip is not enough: a node behind a firewall gossips, but takes no writes. Each member calls
 //! by itself, so that any of them can take the lead.
@@ -119,6 +120,7 @@ impl Joiners {
             let Some(record) = records.get(&id).filter(|record| record.answers) else {
                 return Some(WaitReason::Silent);
             };
+            // The factor is 0 before the first abort, and then 1, 3, 7 and so on.
             let factor = (1 << ledger.aborts_by(id).min(ABORTS_MAX)) - 1;
             let probation = base.config.gossip_interval() * PROBATION_INTERVALS * factor;
             (record.since.elapsed() < probation).then_some(WaitReason::Probation)

@@ -1,5 +1,5 @@
-//! Derives events, such as a member that has gone down, by comparing two snapshots of this node's
-//! state. A snapshot is a [`Look`].
+//! Derives events, such as a member that has gone down, by comparing two observations of this
+//! node's state. Each is a [`Look`].
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! What this node has seen lately, for the console, `dynamokv top` and `dynamokv events`.
 //!
 //! Requests only count, in [`metrics`](crate::local::metrics). Once a second [`run`] compares the
-//! node with its last snapshot: [`changes`] turns the differences into events, which the
+//! node with its last observation: [`changes`] turns the differences into events, which the
 //! [`journal`] keeps, and [`history`] turns the counts into rates. The journal also gets the admin
 //! commands of other nodes, from [`orders`]. The [`scan`] counts the data while an operator asks
 //! for it.
@@ -43,7 +43,7 @@ pub(crate) struct Activity {
     pub(crate) scan: Scan,
     /// The number of hints for each target, as last counted.
     pub(crate) hints: Mutex<BTreeMap<NodeId, u64>>,
-    /// The last snapshot. It is kept here, so that a worker that restarts repeats no event.
+    /// The last observation. It is kept here, so that a worker that restarts repeats no event.
     look: Mutex<Option<Look>>,
 }
 

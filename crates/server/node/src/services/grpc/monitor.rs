@@ -1,5 +1,5 @@
-//! Answers the service `Monitor` with the recent [`activity`](crate::services::activity) of this
-//! node.
+//! Reports the recent [`activity`](crate::services::activity) of this node, and its use of
+//! resources, to operators.
 
 use std::collections::BTreeMap;
 
