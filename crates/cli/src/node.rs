@@ -90,7 +90,7 @@ const WAIT_MS: u32 = 5_000;
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// Longest delay of an admin command by a given node that does not name its cluster.
 const FIND_CLUSTER_MAX: Duration = Duration::from_secs(1);
-/// Wait before a request is repeated. A node that was paused closes new connections for 0.1 s.
+/// Wait before a request is retried. A node that was paused closes new connections for 0.1 s.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 impl Connect {
@@ -329,7 +329,7 @@ impl Admin {
         )
     }
 
-    /// Sends a request that changes nothing or can be retried. Repeats it once if the connection
+    /// Sends a request that changes nothing or can be retried. Retries it once if the connection
     /// breaks, since a node closes its connections after it was paused.
     pub(crate) async fn query<Q: Clone, A, F>(
         &self,
@@ -364,8 +364,8 @@ impl Admin {
         answer.map_err(|status| Error::of_change(&self.address, &status, hint))
     }
 
-    /// As [`change`](Self::change), for one that is safe to repeat and cannot tell the node how
-    /// long to wait. Repeats it until the timeout while the node answers that it is not confirmed.
+    /// As [`change`](Self::change), for one that is safe to retry and cannot tell the node how
+    /// long to wait. Retries it until the timeout while the node answers that it is not confirmed.
     pub(crate) async fn change_until_confirmed<Q: Clone, A, F>(
         &self,
         change: Q,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Catalog, Error};
 
-/// A connection to a cluster. Each method repeats what may succeed later, before it fails.
+/// A connection to a cluster. Each method retries what may succeed later, before it fails.
 pub trait Cluster {
     /// Why a call, or the backup or restore itself, has failed.
     type Error: From<Error> + Display;

@@ -10,7 +10,7 @@ pub enum Error {
         /// What is wrong.
         reason: String,
     },
-    /// The disk or the server has failed or refused: mend that, and repeat the call.
+    /// The disk or the server has failed or refused: mend that, and retry the call.
     #[error("{path}: {reason}")]
     Access {
         /// The file or directory.
@@ -65,7 +65,7 @@ pub enum Error {
         /// What to do.
         advice: String,
     },
-    /// A keyspace has changed under a backup or a restore: repeat the call.
+    /// A keyspace has changed under a backup or a restore: retry the call.
     #[error("{0}")]
     Disturbed(String),
     /// A page has a record that no node sends: report the fault.

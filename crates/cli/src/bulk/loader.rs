@@ -198,7 +198,7 @@ impl<T: Send + 'static> Loader<T> {
     }
 }
 
-/// Writes a batch, and repeats the records that have failed for as long as some succeed.
+/// Writes a batch, and retries the records that have failed for as long as some succeed.
 async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Loaded<T>> {
     let mut loaded = Loaded::default();
     let mut left = batch.records;

@@ -34,7 +34,7 @@ const ANSWER_TIME_FACTOR: u32 = 4;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(480);
 /// Until then, a node that has not answered may itself be waiting for another one.
 const STEP_TIME: Duration = Duration::from_secs(7);
-/// A request is repeated for so long, in which the cluster notices a node that is down.
+/// A request is retried for so long, in which the cluster notices a node that is down.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Counting, and repeating or settling a write.
+//! Counting, and retrying or settling a write.
 
 use dynamokv_testkit::{TestNode, cluster, eventually};
 
@@ -106,11 +106,11 @@ async fn an_unknown_outcome_comes_with_the_command_that_settles_it() {
     for node in &mut nodes[1..] {
         node.kill().await;
     }
-    // Without a majority a repeat is always unknown.
-    let repeat = "increment -k exact -o json --idempotency-key a&b --age 1ms --wait-ms 5000 --";
+    // Without a majority a retry is always unknown.
+    let retry = "increment -k exact -o json --idempotency-key a&b --age 1ms --wait-ms 5000 --";
     let unread = "put k v --idempotency-key b --age 1s --wait-ms 500";
     assert_eq!(run(&shell, unread).await.0, 5, "also if its read fails");
-    let args = Vec::from_iter(repeat.split(' ').chain(["-it's $odd"]));
+    let args = Vec::from_iter(retry.split(' ').chain(["-it's $odd"]));
     let output = shell.run(&args).await;
     assert_eq!(exit(&output), 5, "{output:?}");
     let error: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();

@@ -85,7 +85,7 @@ impl<E> Outcome<E> {
         self.is_final() && self.lost == 0 && self.gaps.is_empty()
     }
 
-    /// Returns whether a repeat could bring no more.
+    /// Returns whether a retry could bring no more.
     fn is_final(&self) -> bool {
         self.account.rejected == 0 && self.skipped.is_empty()
     }

@@ -133,7 +133,7 @@ impl Model {
             .set(Some(self.rng.u32(2..calls_max)).zip(accident));
     }
 
-    /// Repeats a backup until it ends.
+    /// Retries a backup until it ends.
     async fn back_up(&mut self, keyspace: &'static str) -> Verdict {
         let mut options = CreateOptions::default();
         options.full = self.rng.u8(..4) == 0;

@@ -187,7 +187,7 @@ impl Cluster for Remote<'_> {
         };
 
         // The call can return while the members still search their data. The mere settings can be
-        // repeated, and fail if the creation cannot go on.
+        // retried, and fail if the creation cannot go on.
         loop {
             let answer = order::change_setting(
                 &self.nodes.admin().await?,

@@ -1,4 +1,4 @@
-//! Repeats requests during an outage, and reports the wait.
+//! Retries requests during an outage, and reports the wait.
 //!
 //! The retries of `object_store` are silent, and do not tell an outage from a wrong endpoint.
 
@@ -72,7 +72,7 @@ impl Retry {
         }
     }
 
-    /// Returns for how much longer a failed request is repeated, and reports a long wait.
+    /// Returns for how much longer a failed request is retried, and reports a long wait.
     fn time_left(&self, failure: &Failure, waited: Duration) -> Option<Duration> {
         let limit = self.state().contact.failed(failure.cause);
         let left = limit.checked_sub(waited)?;

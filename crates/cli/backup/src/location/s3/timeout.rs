@@ -1,4 +1,4 @@
-//! Decides for how long a failed request is repeated.
+//! Decides for how long a failed request is retried.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(super) enum Contact {
 
 impl Contact {
     /// Notes a failure that may pass. Returns for how long after its first failure the request is
-    /// repeated.
+    /// retried.
     pub(super) fn failed(&mut self, cause: Cause) -> Duration {
         match (cause, *self) {
             (Cause::Unreachable, Self::Never) | (_, Self::Lost) => SHORT,
