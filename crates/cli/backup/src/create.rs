@@ -46,7 +46,7 @@ pub struct CreateOptions {
 /// Makes a backup. The caller must look whether it [is complete](Manifest::is_complete).
 ///
 /// # Errors
-/// Those of the cluster and the place. The same call then continues the backup.
+/// Those of the cluster and the location. The same call then continues the backup.
 pub async fn create<C: Cluster>(
     cluster: &C,
     repository: &Repository,
@@ -221,8 +221,8 @@ impl<C: Cluster> Creation<'_, C> {
         Ok(draft)
     }
 
-    /// Returns whether an unfinished backup is recent, and no command works on it any more. A place has
-    /// no locks, so this watches its progress.
+    /// Returns whether an unfinished backup is recent, and no command works on it any more. A
+    /// location has no locks, so this watches its progress.
     async fn has_stopped_lately(&self, name: &str, saved_ms: u64) -> Result<bool, Error> {
         let silent = Duration::from_millis(self.cluster.now_ms().abs_diff(saved_ms));
         let seconds = SILENCE.saturating_sub(silent).as_secs();

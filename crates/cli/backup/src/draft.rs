@@ -69,7 +69,7 @@ impl Draft {
         let backup = self
             .write_manifest(shards.into(), now_ms, async |_| Ok(()))
             .await?;
-        // The backup is complete even in a place that allows no deletes.
+        // The backup is complete even in a location that allows no deletes.
         let _ = Self::tidy(&backup.location).await;
         Ok(backup.manifest().clone())
     }

@@ -2,10 +2,10 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The place or its settings are invalid: correct them.
+    /// The location or its settings are invalid: correct them.
     #[error("{location}: {reason}")]
     Location {
-        /// The place, as it was given.
+        /// The location, as it was given.
         location: String,
         /// What is wrong.
         reason: String,
@@ -18,10 +18,10 @@ pub enum Error {
         /// The error of the system or the server.
         reason: String,
     },
-    /// There is no such backup: name another place or backup.
+    /// There is no such backup: name another location or backup.
     #[error("{0}")]
     NotFound(String),
-    /// The place has backups of several clusters or keyspaces: name one.
+    /// The location has backups of several clusters or keyspaces: name one.
     #[error("{0}")]
     Ambiguous(String),
     /// The backup in this directory has no manifest yet: continue it, or name another.

@@ -49,7 +49,7 @@ impl Kind {
     }
 }
 
-/// The place of a record in its shard: ordinary keys come before linearizable ones.
+/// The position of a record in its shard: ordinary keys come before linearizable ones.
 pub(crate) type Position = (bool, ObjectKey);
 
 pub(crate) fn position(record: &Record) -> Result<Position> {

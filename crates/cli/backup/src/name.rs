@@ -11,7 +11,7 @@ use crate::Manifest;
 const TIME_LENGTH: usize = 16;
 const EPOCH: &str = "-epoch";
 
-/// The place of a backup among the others.
+/// The position of a backup among the others.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Order<'a> {
     epoch: u32,

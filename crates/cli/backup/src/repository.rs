@@ -1,4 +1,4 @@
-//! The backups in a place.
+//! The backups in a location.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::name::{self, is_name, order};
 use crate::write::Progress;
 use crate::{Backup, Draft, Error, Location, Manifest, Result, SHARDS};
 
-/// The backups that a place had when it was opened.
+/// The backups that a location had when it was opened.
 #[derive(Debug)]
 pub struct Repository {
     pub(crate) location: Location,
@@ -41,11 +41,12 @@ impl Found {
 }
 
 impl Repository {
-    /// Reads the manifests in a place. If that is the directory of a backup, opens the place above
-    /// it, and also returns the name of the directory.
+    /// Reads the manifests in a location. If that is the directory of a backup, opens the location
+    /// above it, and also returns the name of the directory.
     ///
     /// # Errors
-    /// [`Error::Access`] for the place itself. A backup that cannot be read is [`Found::Unreadable`].
+    /// [`Error::Access`] for the location itself. A backup that cannot be read is
+    /// [`Found::Unreadable`].
     pub async fn open(mut location: Location) -> Result<(Self, Option<String>)> {
         let mut listing = location.list().await?;
         let mut named = None;
@@ -85,7 +86,7 @@ impl Repository {
     }
 
     /// Returns each backup with the name of its directory, the oldest first. A backup follows those
-    /// that were in the place when it began, whatever the clocks said.
+    /// that were in the location when it began, whatever the clocks said.
     pub fn all(&self) -> Vec<(&str, &Found)> {
         let mut all: Vec<_> = self
             .found

@@ -26,7 +26,7 @@ pub(crate) trait Field {
     fn write_json(&self, out: &mut impl Write) -> serde_json::Result<()>;
 }
 
-/// The places of the columns that the options name.
+/// The indexes of the columns that the options name.
 pub(crate) struct Columns {
     key: usize,
     pub(crate) sort: Option<usize>,
@@ -39,13 +39,15 @@ pub(crate) struct Columns {
 
 impl Columns {
     pub(crate) fn new(names: &[String], key: &str, options: &Options) -> Result<Self, String> {
-        let place =
+        let index_of =
             |name: &str, option| find(names, name).ok_or_else(|| missing(names, name, option));
         let optional = |name: &Option<String>, option| {
-            name.as_deref().map(|name| place(name, option)).transpose()
+            name.as_deref()
+                .map(|name| index_of(name, option))
+                .transpose()
         };
         Ok(Self {
-            key: place(key, "--key")?,
+            key: index_of(key, "--key")?,
             sort: optional(&options.sort, "--sort")?,
             value: optional(&options.value, "--value")?,
             expires: optional(&options.expires, "--expires")?,
@@ -54,7 +56,7 @@ impl Columns {
         })
     }
 
-    /// Returns the places of the key and the sort key.
+    /// Returns the indexes of the key and the sort key.
     pub(crate) fn keys(&self) -> impl Iterator<Item = usize> {
         [self.key].into_iter().chain(self.sort)
     }
@@ -145,7 +147,7 @@ pub(crate) fn json_value(json: Vec<u8>) -> Value {
     }
 }
 
-/// Returns the place of a name: spelled exactly, or else trimmed and in any case.
+/// Returns the index of a name: spelled exactly, or else trimmed and in any case.
 pub(crate) fn find(names: &[String], wanted: &str) -> Option<usize> {
     names.iter().position(|name| name == wanted).or_else(|| {
         let wanted = wanted.trim().to_lowercase();

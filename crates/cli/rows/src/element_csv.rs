@@ -106,7 +106,7 @@ fn parts_of(label: &str, name: Option<Bytes>, value: Value) -> Result<Parts, Str
     Ok(parts)
 }
 
-/// The places of the columns of a file in which each row is an element.
+/// The indexes of the columns of a file in which each row is an element.
 pub(crate) struct ElementColumns {
     key: usize,
     kind: usize,

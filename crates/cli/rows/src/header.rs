@@ -171,7 +171,7 @@ impl Header {
         None
     }
 
-    /// Returns the places of the columns that the file gives no name.
+    /// Returns the indexes of the columns that the file gives no name.
     pub(crate) fn unnamed(&self) -> impl Iterator<Item = usize> {
         (0..self.columns.len()).filter(|&column| self.cells[column].is_empty())
     }

@@ -141,7 +141,7 @@ impl<'a> Object<'a> {
 
     /// Returns the field at a path such as `user.id`. A name that has the dots comes first.
     fn get(&self, path: &str) -> Option<&'a RawValue> {
-        let field = |name| columns::find(&self.names, name).map(|place| self.fields[place]);
+        let field = |name| columns::find(&self.names, name).map(|index| self.fields[index]);
         field(path).or_else(|| {
             let (outer, inner) = path.split_once('.')?;
             let object: Self = serde_json::from_str(field(outer)?.get()).ok()?;

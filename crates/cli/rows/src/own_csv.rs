@@ -82,7 +82,7 @@ pub(crate) fn has_all_columns(names: &[String]) -> bool {
     HEADER.iter().all(|column| find(names, column).is_some())
 }
 
-/// The places of the columns of an export.
+/// The indexes of the columns of an export.
 #[derive(Clone, Copy)]
 pub(crate) struct OwnColumns {
     key: usize,

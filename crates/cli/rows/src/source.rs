@@ -24,7 +24,7 @@ pub(crate) struct Source<R> {
     pub(crate) warnings: Warnings,
 }
 
-/// The place of a line in the buffer.
+/// The extent of a line in the buffer.
 pub(crate) struct Line {
     content: Range<usize>,
     /// The offset after the line end.

@@ -23,7 +23,7 @@ enum Kind {
     S3(s3::Path),
 }
 
-/// What a place has, without what its directories have.
+/// The entries of a location, without the contents of its subdirectories.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     /// With their sizes.
@@ -70,8 +70,8 @@ impl Location {
         })
     }
 
-    /// Calls `report` with a line for the operator, at most every 20 s, while this place or a clone
-    /// waits for an S3 server that fails or hangs. A directory never calls it.
+    /// Calls `report` with a line for the operator, at most every 20 s, while this location or a
+    /// clone waits for an S3 server that fails or hangs. A directory never calls it.
     #[must_use]
     pub fn on_wait(self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
         match &self.0 {
@@ -90,7 +90,7 @@ impl Location {
         }
     }
 
-    /// Returns the place above, and the name of this one there.
+    /// Returns the parent location, and the name of this one there.
     pub(crate) fn parent(&self) -> Option<(Self, String)> {
         let (kind, name) = match &self.0 {
             Kind::Directory(directory) => directory
@@ -119,7 +119,7 @@ impl Location {
         with_store!(self, store => store.delete(names).await).map_err(|reason| self.failed(reason))
     }
 
-    /// A place that does not exist is empty.
+    /// A location that does not exist is empty.
     pub(crate) async fn list(&self) -> Result<Listing> {
         with_store!(self, store => store.list().await).map_err(|reason| self.failed(reason))
     }

@@ -309,7 +309,7 @@ impl Model {
         )
     }
 
-    /// Whatever the place has by now, one more backup brings everything back.
+    /// Whatever the location has by now, one more backup brings everything back.
     async fn recover_from_total_loss(&mut self) -> Verdict {
         self.map.claims.take();
         self.map

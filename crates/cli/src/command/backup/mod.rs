@@ -62,7 +62,7 @@ async fn prune(args: &PruneArgs, screen: &Screen) -> Result<()> {
     }))
 }
 
-/// Opens a place that has backups, and is not one itself.
+/// Opens a location that has backups, and is not one itself.
 async fn open(BackupLocation { from }: &BackupLocation) -> Result<Repository> {
     let repository = open_above(from).await?;
     if repository.all().is_empty() {
@@ -100,7 +100,7 @@ async fn open_above(location: &str) -> Result<Repository> {
     }
 }
 
-/// Opens a place. Also returns the backup that the option or the path names.
+/// Opens a location. Also returns the backup that the option or the path names.
 async fn open_chosen(chosen: &ChosenBackup) -> Result<(Repository, Option<String>)> {
     let from = &chosen.location.from;
     let (repository, directory) = Repository::open(open_location(from)?).await?;
