@@ -275,16 +275,16 @@ mod tests {
             (Code::Unimplemented, 1, 1),
             (Code::Internal, 1, 1),
         ];
-        for (code, question, order) in table {
+        for (code, query_exit, change_exit) in table {
             let status = Status::new(code, "words");
-            let answers = Error::of_status("n1", &status);
-            let ordered = Error::of_change("n1", &status, "hint");
+            let of_query = Error::of_status("n1", &status);
+            let of_change = Error::of_change("n1", &status, "hint");
             assert_eq!(
-                (answers.code(), ordered.code()),
-                (question, order),
+                (of_query.code(), of_change.code()),
+                (query_exit, change_exit),
                 "{code}"
             );
-            assert_eq!(ordered.advice() == "hint", order == 5, "{code}");
+            assert_eq!(of_change.advice() == "hint", change_exit == 5, "{code}");
         }
         let mut broken = Status::internal("words");
         broken.set_source(std::sync::Arc::new(io::Error::other("reset")));

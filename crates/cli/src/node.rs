@@ -313,9 +313,9 @@ impl Admin {
         Self { timeout, ..self }
     }
 
-    /// Returns the time for which the node may wait for other members, and a client that waits for
-    /// its answer after that.
-    pub(crate) fn for_order(&self) -> (u32, Self) {
+    /// Returns how many milliseconds the node may wait for other members, and a client with an
+    /// extended timeout, so that the node's answer can still arrive after that wait.
+    pub(crate) fn for_admin_command(&self) -> (u32, Self) {
         let wait_ms = self
             .timeout
             .and_then(|timeout| timeout.as_millis().try_into().ok());

@@ -164,7 +164,7 @@ impl Catalog {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Keyspace {
-    /// Its settings, as an order has them.
+    /// Its settings, as an admin command has them.
     pub settings: String,
     /// How often it was dropped or cleared.
     pub incarnation: u64,

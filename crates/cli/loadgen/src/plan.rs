@@ -45,7 +45,7 @@ pub struct ValueSize {
 #[serde(rename_all = "kebab-case", tag = "loop")]
 pub enum Pace {
     /// When an earlier one has finished, so that a fixed number is in progress. A slow store gets
-    /// fewer requests, so the latencies are those of that many patient users, and tell nothing
+    /// fewer requests, so the latencies are those of that many users that wait, and tell nothing
     /// about others.
     Closed {
         /// Actions in progress.

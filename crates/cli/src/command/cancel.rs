@@ -72,10 +72,10 @@ async fn preview(admin: &Admin, scope: Scope) -> Result<CancelResponse> {
 }
 
 async fn withdraw(admin: &Admin, scope: Scope) -> Result<CancelResponse> {
-    let (wait_ms, patient) = admin.for_order();
+    let (wait_ms, extended) = admin.for_admin_command();
     let mut call = cancel_call(scope, false);
     call.wait_ms = wait_ms;
 
     let method = |_, request| operator::cancel(admin.link.channel(), request);
-    patient.change(call, method, CHECK_RING).await
+    extended.change(call, method, CHECK_RING).await
 }

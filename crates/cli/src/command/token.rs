@@ -22,7 +22,7 @@ pub(super) async fn token(command: &TokenCommand, screen: &Screen) -> Result<()>
 async fn create(args: &CreateTokenArgs, screen: &Screen) -> Result<()> {
     let grants = args.roles.grants()?;
     let admin = args.connect.admin().await?;
-    let (wait_ms, patient) = admin.for_order();
+    let (wait_ms, extended) = admin.for_admin_command();
     let request = CreateTokenRequest {
         wait_ms,
         name: args.name.clone(),
@@ -30,7 +30,7 @@ async fn create(args: &CreateTokenArgs, screen: &Screen) -> Result<()> {
         valid_for_s: args.expires.as_secs(),
     };
     let call = async |mut client: Client, request| client.create_token(request).await;
-    let created = order::watched(&admin, patient.change(request, call, CHECK)).await?;
+    let created = order::watched(&admin, extended.change(request, call, CHECK)).await?;
     order::tell_lacking(&admin, &created.lacking).await;
     warn_without_tls(&admin, "the access token").await;
     warn_of_missing_keyspaces(&admin, &args.roles.keyspaces).await;

@@ -220,20 +220,20 @@ impl ShownTop {
 #[cfg(test)]
 impl ShownEvents {
     pub(super) fn example() -> Self {
-        let mut order = Event::default();
+        let mut command = Event::default();
         let mut down = Event::default();
-        order.time_ms = 1_798_340_400_000;
-        order.kind = "order".to_owned();
-        order.text = "keyspace carts: clear".to_owned();
-        order.by = Some("admin".to_owned());
+        command.time_ms = 1_798_340_400_000;
+        command.kind = "order".to_owned();
+        command.text = "keyspace carts: clear".to_owned();
+        command.by = Some("admin".to_owned());
         down.time_ms = 1_798_340_760_000;
         down.kind = "down".to_owned();
         down.text = "n3 is down".to_owned();
         down.node = Some("c47d1180aa92e3f6".to_owned());
-        order.seen_by = vec!["n1".to_owned()];
+        command.seen_by = vec!["n1".to_owned()];
         down.seen_by = vec!["n1".to_owned(), "n2".to_owned()];
         Self {
-            events: vec![order, down],
+            events: vec![command, down],
             unreachable: Vec::new(),
         }
     }

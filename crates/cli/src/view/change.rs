@@ -154,7 +154,7 @@ impl Ordered {
     /// That of `dynamokv remove --lost-zone`. `name` is then the zone, and `node` its ids.
     pub(crate) const REMOVE_ZONE: &str = "zone removal";
 
-    /// Returns what was ordered, as text.
+    /// Returns the subject of the admin command, as text.
     pub(crate) fn subject(&self) -> String {
         let name = escape::line(&self.name);
         match self.replicas {

@@ -58,13 +58,13 @@ fn cut_without_keys(directory: &Path) {
 }
 
 /// A node on real files, and the command line for it.
-struct Patient {
+struct NodeOnDisk {
     node: TestNode,
     shell: Dynamokv,
     directory: TempDir,
 }
 
-impl Patient {
+impl NodeOnDisk {
     fn new(node: TestNode, directory: TempDir) -> Self {
         let shell = Dynamokv::through([node.address()]);
         Self {
@@ -174,7 +174,7 @@ impl Patient {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_values_are_named_until_any_interface_replaces_them() {
-    let mut single = Patient::single().await;
+    let mut single = NodeOnDisk::single().await;
     let keys = ["a", "b", "c", "d", "e", "f", "g"];
     let mut stale = Vec::new();
     for key in keys {
@@ -228,7 +228,7 @@ async fn lost_values_are_named_until_any_interface_replaces_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_items_fail_their_range_and_are_deleted_with_it() {
-    let mut single = Patient::single().await;
+    let mut single = NodeOnDisk::single().await;
     single.until("keys --items", 0).await;
     for item in ["1 fine", "2 DOOMED", "3 fine", "4 DOOMED", "5 DOOMED"] {
         single.until(&format!("put ada --sort {item}"), 0).await;
@@ -251,7 +251,7 @@ async fn lost_items_fail_their_range_and_are_deleted_with_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_register_is_not_taken_for_an_absent_one() {
-    let mut single = Patient::single().await;
+    let mut single = NodeOnDisk::single().await;
     single.create_exact().await;
     for key in ["a", "b"] {
         let put = format!("put -k exact {key} DOOMED");
@@ -275,7 +275,7 @@ async fn a_lost_register_is_not_taken_for_an_absent_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_waits_until_no_lost_key_would_move() {
-    let mut single = Patient::single().await;
+    let mut single = NodeOnDisk::single().await;
     single.create_exact().await;
     single.expect("put a DOOMED", 0, &[]).await;
     single.expect("put -k exact b DOOMED", 0, &[]).await;
@@ -304,7 +304,7 @@ async fn a_join_waits_until_no_lost_key_would_move() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drop_deletes_lost_records() {
-    let mut single = Patient::single().await;
+    let mut single = NodeOnDisk::single().await;
     single.create_exact().await;
     single.expect("keyspace create old", 0, &[]).await;
     for put in ["-k exact a", "-k old a", "-k old a --sort 1"] {
@@ -323,7 +323,7 @@ async fn a_drop_deletes_lost_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_fetches_lost_records_without_a_restart() {
-    let (mut member, _others) = Patient::among(3, 3).await;
+    let (mut member, _others) = NodeOnDisk::among(3, 3).await;
     member.create_exact().await;
     for put in ["a", "a --sort 1", "-k exact a"] {
         member.until(&format!("put {put} DOOMED"), 0).await;
@@ -353,7 +353,7 @@ async fn a_member_fetches_lost_records_without_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn any_node_tells_of_a_key_that_its_only_owner_has_lost() {
-    let (mut owner, others) = Patient::among(2, 1).await;
+    let (mut owner, others) = NodeOnDisk::among(2, 1).await;
     let mut keys = (0..).map(|number| format!("key-{number}"));
     let key = loop {
         let key = keys.next().unwrap();
@@ -375,7 +375,7 @@ async fn any_node_tells_of_a_key_that_its_only_owner_has_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_with_unknown_losses_starts_only_once_they_are_accepted() {
-    let mut single = Patient::single().await;
+    let mut single = NodeOnDisk::single().await;
     single.until("put a old", 0).await;
     single.expect("put a DOOMED", 0, &[]).await;
     single.stop_and(cut_without_keys).await;
@@ -397,7 +397,7 @@ async fn a_single_node_with_unknown_losses_starts_only_once_they_are_accepted() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loss_of_node_metadata_is_accepted_and_named_keys_stay_lost() {
-    let mut single = Patient::single().await;
+    let mut single = NodeOnDisk::single().await;
     single.until("put a old", 0).await;
     single.expect("put a DOOMED", 0, &[]).await;
     single.stop_and(cut).await;
@@ -439,7 +439,7 @@ async fn a_standalone_node_with_unknown_losses_starts_only_once_they_are_accepte
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_caller_that_may_read_a_lost_key_learns_its_name() {
-    let mut single = Patient::single().await;
+    let mut single = NodeOnDisk::single().await;
     single.create_exact().await;
     single.expect("keyspace create shop", 0, &[]).await;
     for key in ["secret-1 -k shop", "secret-2 -k exact", "eu-3 -k shop"] {

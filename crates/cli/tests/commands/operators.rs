@@ -125,7 +125,7 @@ async fn commands_change_the_cluster() {
         .collect();
     assert_eq!(zones, ["default", "east"]);
 
-    // With three members, only the order stands.
+    // With three members, the admin command is only recorded.
     let copies = first.json(&["set-replicas", "4", "--yes", "--wait"]).await;
     assert_eq!(
         (&copies["replicas"], &copies["postponed"]),
@@ -223,14 +223,14 @@ async fn a_removal_without_majority_is_refused_with_a_hint() {
     let dry = shell.json(&["remove", &ids[lowest], "--dry-run"]).await;
     let warnings = dry["preview"]["warnings"].to_string();
     assert!(warnings.contains("--without-majority"), "{warnings}");
-    let order = [
+    let command = [
         "remove",
         &ids[lowest],
         "--without-majority",
         "--yes",
         "--wait",
     ];
-    assert_eq!(shell.json(&order).await["finished"], true);
+    assert_eq!(shell.json(&command).await["finished"], true);
     ids.sort();
     let members = shell.json(&["ring"]).await["members"].clone();
     assert_eq!(members[0]["node"], ids[1].as_str());

@@ -101,15 +101,15 @@ impl Control for OneZone {
 
 macro_rules! node {
     (
-        questions { $($question:ident($asked:ident) -> $answer:ident = $given:expr;)* }
-        orders { $($order:ident($ordered:ident) -> $done:ident;)* }
+        queries { $($query:ident($asked:ident) -> $answer:ident = $given:expr;)* }
+        commands { $($command:ident($request:ident) -> $done:ident;)* }
     ) => {
         #[tonic::async_trait]
         impl Admin for Node {
-            $(async fn $question(&self, _: Request<pb::$asked>) -> Result<Response<pb::$answer>, Status> {
+            $(async fn $query(&self, _: Request<pb::$asked>) -> Result<Response<pb::$answer>, Status> {
                 Ok(Response::new($given))
             })*
-            $(async fn $order(&self, _: Request<pb::$ordered>) -> Result<Response<pb::$done>, Status> {
+            $(async fn $command(&self, _: Request<pb::$request>) -> Result<Response<pb::$done>, Status> {
                 self.lose().await
             })*
             async fn members(&self, _: Request<pb::MembersRequest>) -> Result<Response<pb::MembersResponse>, Status> {
@@ -131,7 +131,7 @@ macro_rules! node {
 }
 
 node! {
-    questions {
+    queries {
         status(StatusRequest) -> StatusResponse = status();
         ring(RingRequest) -> RingResponse = Default::default();
         hints(HintsRequest) -> HintsResponse = Default::default();
@@ -143,7 +143,7 @@ node! {
         keyspace_size(KeyspaceSizeRequest) -> KeyspaceSizeResponse = Default::default();
         tokens(TokensRequest) -> TokensResponse = Default::default();
     }
-    orders {
+    commands {
         leave(LeaveRequest) -> LeaveResponse;
         remove(RemoveRequest) -> RemoveResponse;
         set_place(SetPlaceRequest) -> SetPlaceResponse;
@@ -173,7 +173,7 @@ async fn shell_with(instead: Option<Code>, disk: Option<Disk>) -> Dynamokv {
     Dynamokv::through([address.as_str()])
 }
 
-const ORDERS: [&[&str]; 7] = [
+const ADMIN_COMMANDS: [&[&str]; 7] = [
     &["leave", "--yes"],
     &["remove", "n2", "--yes"],
     &["set-place", "--weight", "200", "--yes"],
@@ -193,7 +193,7 @@ async fn a_change_without_response_has_an_unknown_outcome() {
         (Code::FailedPrecondition, 6),
     ] {
         let shell = shell(Some(code)).await;
-        for order in ORDERS {
+        for order in ADMIN_COMMANDS {
             let ended = shell.run(order).await;
             assert_eq!(exit(&ended), expected, "{order:?}, {code}: {ended:?}");
             let message = String::from_utf8(ended.stderr).unwrap();

@@ -289,7 +289,7 @@ fn large(number: u8) -> String {
 }
 
 /// A client with long timeouts, for busy machines, whose writes reach all replicas.
-async fn patient(nodes: &[TestNode]) -> Client {
+async fn client_with_long_timeouts(nodes: &[TestNode]) -> Client {
     let config = ClientConfig {
         timeout: TIMEOUT,
         attempt_timeout: TIMEOUT,
@@ -307,7 +307,7 @@ async fn patient(nodes: &[TestNode]) -> Client {
 #[tokio::test(flavor = "multi_thread")]
 async fn blind_writes_fail_at_the_sibling_limit_with_a_hint() {
     let nodes = cluster(3).await;
-    let client = patient(&nodes).await;
+    let client = client_with_long_timeouts(&nodes).await;
     let nothing = Context::new();
     let mut refused = None;
     // Four fit, or fewer where a busy machine had one sent again.
@@ -367,7 +367,7 @@ async fn every_client_can_read_merge_and_delete_a_key_above_the_limit() {
     };
 
     pile_up(0).await;
-    let client = patient(&nodes).await;
+    let client = client_with_long_timeouts(&nodes).await;
     let all = client.get("report").await.unwrap();
     assert_eq!((all.values.len(), all.siblings, all.more), (5, 5, false));
     let merged = client.modify("report", |siblings| {

@@ -83,8 +83,8 @@ pub async fn single() -> TestNode {
     TestNode::start(config).await
 }
 
-/// Returns the lines of an error output, without those on the members that an order waits for. Any
-/// order prints these if it takes longer than 300 ms.
+/// Returns the lines of an error output, without those on the members that an admin command waits
+/// for. Any admin command prints these if it takes longer than 300 ms.
 pub fn without_waits(said: &str) -> Vec<&str> {
     said.lines()
         .filter(|line| !line.starts_with("waiting for "))

@@ -25,9 +25,9 @@ pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
         note("warning: --tombstone-grace-s has no effect with --new-cluster-id");
     }
 
-    let mut order = Restore::new(&args.from, &args.to, now_ms()?);
-    order.new_cluster = args.new_cluster_id;
-    order.engine = args.engine.unwrap_or_default();
+    let mut request = Restore::new(&args.from, &args.to, now_ms()?);
+    request.new_cluster = args.new_cluster_id;
+    request.engine = args.engine.unwrap_or_default();
     // The restore itself says why a snapshot cannot be opened.
     let saved_grace_s = || {
         Some(Restore::saved_grace_s(
@@ -35,10 +35,10 @@ pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
         ))
     };
     if let Some(grace_s) = args.tombstone_grace_s.or_else(saved_grace_s) {
-        order.grace_ms = grace_s.saturating_mul(1_000);
+        request.grace_ms = grace_s.saturating_mul(1_000);
     }
 
-    dynamokv::restore(&order).map_err(|error| match error {
+    dynamokv::restore(&request).map_err(|error| match error {
         dynamokv::Error::Restore { .. } | dynamokv::Error::Config(_) => {
             Error::Usage(error.to_string())
         }
@@ -76,15 +76,15 @@ pub(super) fn rejoin(args: &RejoinArgs, screen: &Screen) -> Result<()> {
     // Opening a directory without a store for writing would create one.
     let saved_grace_s =
         Restore::saved_grace_s(&*open_directory_read_only(&args.directory).map_err(storage_error)?);
-    let mut order = Rejoin::new(now_ms()?);
-    order.force = args.force;
-    order.grace_ms = args
+    let mut request = Rejoin::new(now_ms()?);
+    request.force = args.force;
+    request.grace_ms = args
         .tombstone_grace_s
         .unwrap_or(saved_grace_s)
         .saturating_mul(1_000);
 
     let node = change_store(&args.directory, Family::CLUSTER, |engine| {
-        dynamokv::rejoin(engine, &order).map_err(|error| match error {
+        dynamokv::rejoin(engine, &request).map_err(|error| match error {
             dynamokv::Error::Rejoin { .. } => Error::Refused(error.to_string()),
             other => Error::Failed(other.to_string()),
         })

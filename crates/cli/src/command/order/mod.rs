@@ -21,14 +21,14 @@ pub(super) async fn change_settings(
     without_other_keyspaces: bool,
     hint: &'static str,
 ) -> Result<SettingsResponse> {
-    let (wait_ms, patient) = admin.for_order();
+    let (wait_ms, extended) = admin.for_admin_command();
     let request = ChangeSettingsRequest {
         changes,
         without_other_keyspaces,
         wait_ms,
     };
     let call = async |mut client: Client, request| client.change_settings(request).await;
-    let answer = watched(admin, patient.change(request, call, hint)).await;
+    let answer = watched(admin, extended.change(request, call, hint)).await;
     let answer = answer.map_err(|error| match error {
         Error::Refused(_) => error.with_hint("nothing was changed; fix the cause and retry"),
         other => other,
@@ -48,7 +48,7 @@ pub(super) async fn change_setting(
 }
 
 /// Completes an admin command, and names the members that it waits for meanwhile.
-pub(super) async fn watched<A>(admin: &Admin, order: impl Future<Output = A>) -> A {
+pub(super) async fn watched<A>(admin: &Admin, command: impl Future<Output = A>) -> A {
     let watch = async {
         let mut told = Vec::new();
         loop {
@@ -63,7 +63,7 @@ pub(super) async fn watched<A>(admin: &Admin, order: impl Future<Output = A>) ->
     };
     tokio::select! {
         biased;
-        answer = order => answer,
+        answer = command => answer,
         never = watch => never,
     }
 }

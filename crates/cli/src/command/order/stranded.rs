@@ -36,7 +36,7 @@ pub(crate) async fn confirm(
 }
 
 async fn find(admin: &Admin, changes: &[SettingChange]) -> Result<FindStrandedResponse> {
-    let (wait_ms, patient) = admin.for_order();
+    let (wait_ms, extended) = admin.for_admin_command();
     let mut request = FindStrandedRequest::default();
     request.changes = changes.to_vec();
     let mut call = ControlCall::default();
@@ -44,7 +44,7 @@ async fn find(admin: &Admin, changes: &[SettingChange]) -> Result<FindStrandedRe
     call.operation = Some(Operation::FindStranded(request));
 
     let run = async |_, call| ControlClient::new(admin.link.channel()).run(call).await;
-    match patient.call(call, run).await.map(|reply| reply.outcome) {
+    match extended.call(call, run).await.map(|reply| reply.outcome) {
         Ok(Some(Outcome::FindStranded(found))) => Ok(found),
         Ok(_) => Ok(FindStrandedResponse::default()),
         Err(status) => match status.code() {
