@@ -32,8 +32,9 @@ pub(crate) struct ConfirmArgs {
 pub(crate) struct SpaceArgs {
     /// Make the change even if its data does not seem to fit on the disks
     ///
-    /// Otherwise, the change is refused if a node's new data exceeds its room by more than a
-    /// quarter. The size is estimated from a sample, without compression or room for compactions.
+    /// Otherwise, the change is refused if a node's new data exceeds its free space by more than a
+    /// quarter. The size is estimated from a sample, without compression or free space for
+    /// compactions.
     #[arg(long)]
     pub(crate) ignore_space: bool,
 }

@@ -17,7 +17,7 @@ enum Refuses {
     All,
 }
 
-/// How a command treats a lack of room.
+/// How a command treats a lack of free space.
 pub(super) struct SpaceCheck<'a> {
     connect: &'a Connect,
     refuses: Refuses,
@@ -61,7 +61,7 @@ impl<'a> SpaceCheck<'a> {
         }
     }
 
-    /// Returns the nodes that are known to lack room for their shares.
+    /// Returns the nodes that are known to lack free space for their shares.
     pub(super) async fn shortages(
         &self,
         members: &[Member],

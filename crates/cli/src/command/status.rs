@@ -21,7 +21,7 @@ pub(super) async fn status(args: &StatusArgs, screen: &Screen) -> Result<()> {
         Statuses::one(admin.status().await?)
     };
 
-    // The verdict also counts if the output is closed.
+    // The outcome of the check also counts if the output is closed.
     let shown = printed(screen.show(&statuses));
     match args.check.and_then(|check| statuses.failure(check)) {
         Some(reason) => Err(Error::Failed(format!("the check has failed: {reason}"))

@@ -137,12 +137,12 @@ impl Connection {
         let sent = self.write(commands).await;
         sent.map_err(|error| broken(&self.url, &error))?;
 
-        let mut free_space = bytes_max;
+        let mut bytes_left = bytes_max;
         let mut replies = Vec::with_capacity(count);
         for _ in 0..count {
-            let reply = self.read_reply(&mut free_space, NESTING_MAX).await;
+            let reply = self.read_reply(&mut bytes_left, NESTING_MAX).await;
             let reply = reply.map_err(|error| broken(&self.url, &error))?;
-            replies.push(if free_space > 0 { reply } else { TOO_LONG });
+            replies.push(if bytes_left > 0 { reply } else { TOO_LONG });
         }
         Ok(replies)
     }
@@ -160,24 +160,24 @@ impl Connection {
         within(self.timeout, self.stream.flush()).await
     }
 
-    /// Reads a reply, and subtracts its size from `free_space`. Once that is 0, the rest is
+    /// Reads a reply, and subtracts its size from `bytes_left`. Once that is 0, the rest is
     /// discarded. `Reply::decode` would need all of it in memory first.
-    async fn read_reply(&mut self, free_space: &mut usize, nesting: usize) -> io::Result<Reply> {
+    async fn read_reply(&mut self, bytes_left: &mut usize, nesting: usize) -> io::Result<Reply> {
         let mut line = self.read_line().await?;
         let kind = line.try_get_u8().map_err(|_| malformed())?;
-        *free_space = free_space.saturating_sub(PART_BYTES);
+        *bytes_left = bytes_left.saturating_sub(PART_BYTES);
 
         match (kind, integer(&line)) {
             (b'+', _) => Ok(Reply::Status(line)),
             (b'-', _) => Ok(Reply::Error(line)),
             (b':', Ok(number)) => Ok(Reply::Integer(number)),
             (b'$' | b'*', Ok(-1)) => Ok(Reply::Null),
-            (b'$', Ok(length @ 0..)) => self.read_string(length as usize, free_space).await,
+            (b'$', Ok(length @ 0..)) => self.read_string(length as usize, bytes_left).await,
             (b'*', Ok(length @ 0..)) if nesting > 0 => {
                 let mut parts = Vec::new();
                 for _ in 0..length {
-                    let part = Box::pin(self.read_reply(free_space, nesting - 1)).await?;
-                    if *free_space > 0 {
+                    let part = Box::pin(self.read_reply(bytes_left, nesting - 1)).await?;
+                    if *bytes_left > 0 {
                         parts.push(part);
                     }
                 }
@@ -190,11 +190,11 @@ impl Connection {
     async fn read_string(
         &mut self,
         mut length: usize,
-        free_space: &mut usize,
+        bytes_left: &mut usize,
     ) -> io::Result<Reply> {
-        *free_space = free_space.saturating_sub(length);
+        *bytes_left = bytes_left.saturating_sub(length);
         while self.input.len() < length {
-            if *free_space == 0 {
+            if *bytes_left == 0 {
                 length -= self.input.len();
                 self.input.clear();
             }

@@ -204,7 +204,7 @@ impl<'a> Reader<'a> {
         let read_at = Instant::now();
         let replies = self
             .connection
-            .exchange(commands, self.free_space())
+            .exchange(commands, self.reply_bytes_max())
             .await?;
 
         for (measured, replies) in group.into_iter().zip(replies.as_chunks::<5>().0) {
@@ -257,7 +257,10 @@ impl<'a> Reader<'a> {
         let mut cursor = 0;
         loop {
             let command = value::read_page(*kind, key, cursor, measured.elements_of_a_page());
-            let reply = self.connection.send(command, self.free_space()).await?;
+            let reply = self
+                .connection
+                .send(command, self.reply_bytes_max())
+                .await?;
             let page = value::page(*kind, cursor, reply);
             match page.and_then(|(next, strings)| builder.add(strings).map(|()| next)) {
                 Ok(0) => return Ok(Ok(builder)),
@@ -283,7 +286,7 @@ impl<'a> Reader<'a> {
         }
         let replies = self
             .connection
-            .exchange(commands, self.free_space())
+            .exchange(commands, self.reply_bytes_max())
             .await?;
 
         let expires = |ttl: &Reply| matches!(ttl, Reply::Integer(0..));
@@ -301,7 +304,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the limit of replies with values. An element counts up to four times its stored size.
-    fn free_space(&self) -> usize {
+    fn reply_bytes_max(&self) -> usize {
         4 * self.value_bytes_max.max(PAGE_BYTES as usize) + PAGE_BYTES as usize
     }
 

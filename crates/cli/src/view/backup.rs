@@ -133,13 +133,13 @@ pub(crate) struct Created(pub(crate) ShownBackup);
 impl View for Created {
     fn human(&self, _: Ink) -> String {
         let Self(backup) = self;
-        let verdict = if backup.complete {
+        let outcome = if backup.complete {
             "complete"
         } else {
             "incomplete"
         };
         format!(
-            "{} backup {} {verdict}: {}\n",
+            "{} backup {} {outcome}: {}\n",
             backup.kind,
             backup.name,
             backup.summary()

@@ -118,13 +118,13 @@ fn remark(target: &Target) -> Option<&'static str> {
 
 impl RestoredRecords {
     fn text(&self) -> String {
-        let verdict = if self.complete {
+        let outcome = if self.complete {
             "restored"
         } else {
             "restored in part"
         };
         let written = counted(self.written, "record written", "records written");
-        let mut text = format!("{verdict}: {written}");
+        let mut text = format!("{outcome}: {written}");
 
         for (count, what) in [
             (self.replaced, "of them replacing other values"),

@@ -234,8 +234,8 @@ async fn large_collections_are_read_in_pages_and_up_to_the_limit() {
     for whole in ["cmdstat_hgetall", "cmdstat_smembers", "cmdstat_zrange"] {
         assert!(!info.contains(whole), "{info}");
     }
-    let mut keyspace_info = info.split(' ');
-    let sent = keyspace_info.find_map(|fact| fact.strip_prefix("total_net_output_bytes:"));
+    let mut fields = info.split(' ');
+    let sent = fields.find_map(|field| field.strip_prefix("total_net_output_bytes:"));
     assert!(sent.unwrap().parse::<u64>().unwrap() < 12 << 20, "{sent:?}");
 
     scene

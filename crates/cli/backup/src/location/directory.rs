@@ -53,7 +53,7 @@ impl Directory {
                 file.sync_all()?;
                 fs::rename(&partial, path)
             });
-            // A full disk gets its room back.
+            // A full disk gets its free space back.
             written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
             sync_directory(directory)
         })

@@ -29,9 +29,9 @@ const ELEMENTS: [&[u8]; 5] = [b"c", b"sa", b"sb", b"ma", b"mb"];
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 /// The error is a broken promise.
-type Verdict = Result<(), String>;
+type Checked = Result<(), String>;
 
-fn ensure(holds: bool, broken: &str) -> Verdict {
+fn ensure(holds: bool, broken: &str) -> Checked {
     holds.then_some(()).ok_or_else(|| broken.to_owned())
 }
 
@@ -67,7 +67,7 @@ impl Model {
         }
     }
 
-    async fn run(mut self) -> Verdict {
+    async fn run(mut self) -> Checked {
         for _ in 0..STEPS {
             let keyspace = self.rng.choice(KEYSPACES).unwrap();
             match self.rng.u8(..20) {
@@ -134,7 +134,7 @@ impl Model {
     }
 
     /// Retries a backup until it ends.
-    async fn back_up(&mut self, keyspace: &'static str) -> Verdict {
+    async fn back_up(&mut self, keyspace: &'static str) -> Checked {
         let mut options = CreateOptions::default();
         options.full = self.rng.u8(..4) == 0;
 
@@ -183,7 +183,7 @@ impl Model {
         verified.await.is_ok()
     }
 
-    async fn prune(&mut self) -> Verdict {
+    async fn prune(&mut self) -> Checked {
         let mut needed = Vec::new();
         for name in self.last_whole.iter().chain([&self.latest]) {
             if self.is_intact(name).await {
@@ -208,7 +208,7 @@ impl Model {
     }
 
     /// Before an unfinished restore is retried, clients may write and a backup may be due.
-    async fn restore_and_retry(&mut self, keyspace: &'static str) -> Verdict {
+    async fn restore_and_retry(&mut self, keyspace: &'static str) -> Checked {
         let modes = [Mode::Fill, Mode::Merge, Mode::Overwrite, Mode::Overwrite];
         let mode = self.rng.choice(modes).unwrap();
         self.restore(keyspace, mode).await?;
@@ -222,7 +222,7 @@ impl Model {
         Ok(())
     }
 
-    async fn restore(&mut self, keyspace: &'static str, mode: Mode) -> Verdict {
+    async fn restore(&mut self, keyspace: &'static str, mode: Mode) -> Checked {
         let mut options = RestoreOptions::default();
         options.keyspaces = vec![(keyspace.to_owned(), keyspace.to_owned())];
         options.mode = mode;
@@ -274,7 +274,7 @@ impl Model {
         backup: &str,
         options: &RestoreOptions,
         account: Account,
-    ) -> Verdict {
+    ) -> Checked {
         let mode = options.mode;
         let mut expected = self.copies[backup].clone();
         expected.retain(|key, write| {
@@ -310,7 +310,7 @@ impl Model {
     }
 
     /// Whatever the location has by now, one more backup brings everything back.
-    async fn recover_from_total_loss(&mut self) -> Verdict {
+    async fn recover_from_total_loss(&mut self) -> Checked {
         self.map.claims.take();
         self.map
             .put(ObjectKey::new("carts", "last").unwrap(), Some(0));

@@ -35,7 +35,7 @@ impl Etcd {
         })
     }
 
-    async fn ask<Q, A>(&self, path: &'static str, question: Q) -> Result<A, Failure>
+    async fn ask<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Failure>
     where
         Q: Message + 'static,
         A: Message + Default + 'static,
@@ -45,7 +45,7 @@ impl Etcd {
         grpc.ready().await.map_err(failed)?;
         let path = PathAndQuery::from_static(path);
         let codec = ProstCodec::<Q, A>::default();
-        let answer = grpc.unary(Request::new(question), path, codec).await;
+        let answer = grpc.unary(Request::new(request), path, codec).await;
         Ok(answer.map_err(failed)?.into_inner())
     }
 }

@@ -1,4 +1,4 @@
-//! The verdict of `dynamokv status --check`.
+//! Decides whether `dynamokv status --check` passes.
 
 use super::{Status, Statuses};
 use crate::args::Check;
