@@ -10,7 +10,7 @@ use crate::rng::SeededRng;
 pub struct Schedule {
     interval_s: f64,
     arrivals: Arrivals,
-    dice: SeededRng,
+    rng: SeededRng,
     /// Seconds; a sum of rounded durations would drift.
     next_s: f64,
     count: u64,
@@ -18,11 +18,11 @@ pub struct Schedule {
 
 impl Schedule {
     /// Creates a schedule with `rate` actions per second, which must be greater than 0.
-    pub fn new(rate: f64, arrivals: Arrivals, dice: SeededRng) -> Self {
+    pub fn new(rate: f64, arrivals: Arrivals, rng: SeededRng) -> Self {
         Self {
             interval_s: rate.recip(),
             arrivals,
-            dice,
+            rng,
             next_s: 0.0,
             count: 0,
         }
@@ -38,7 +38,7 @@ impl Iterator for Schedule {
         self.next_s = match self.arrivals {
             Arrivals::Even => self.count as f64 * self.interval_s,
             // The inverse of the exponential distribution; 1 - u is never 0.
-            Arrivals::Poisson => self.next_s - (1.0 - self.dice.unit()).ln() * self.interval_s,
+            Arrivals::Poisson => self.next_s - (1.0 - self.rng.unit()).ln() * self.interval_s,
         };
         Some(at)
     }

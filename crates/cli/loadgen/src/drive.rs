@@ -1,4 +1,8 @@
-//! The closed and the open loop.
+//! Sends the load of a run to the store, in a closed or an open loop.
+//!
+//! A *closed loop* starts an action when another has finished, so a slow store gets less load. An
+//! *open loop* starts actions at planned times, however slow the store is. An *action* is one
+//! operation of the workload, such as a read or an update. A *lane* is the number of a task.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -47,13 +51,14 @@ pub(crate) async fn closed<T: Target>(worker: &Arc<Worker<T>>, in_flight: usize)
     for lane in 0..in_flight {
         let worker = Arc::clone(worker);
         lanes.spawn(async move {
-            let mut dice = SeededRng::new(worker.plan.seed, lane as u64);
+            // Each task has its own random stream, so its draws do not depend on other tasks.
+            let mut rng = SeededRng::new(worker.plan.seed, lane as u64);
             loop {
                 let due = start.elapsed();
                 if due >= worker.plan.end() {
                     break;
                 }
-                let Some(step) = worker.draw(&mut dice) else {
+                let Some(step) = worker.draw(&mut rng) else {
                     break;
                 };
                 worker.run_step(lane, step, due, start).await;
@@ -77,7 +82,7 @@ pub(crate) async fn open<T: Target>(
     let end = worker.plan.end();
     let deadline = start + end + DRAIN;
     let permits = Arc::new(Semaphore::new(in_flight_max));
-    let mut dice = SeededRng::new(worker.plan.seed, 0);
+    let mut rng = SeededRng::new(worker.plan.seed, 0);
     let mut tasks = JoinSet::new();
     let mut started = 0_usize;
     let mut timed_out = false;
@@ -87,7 +92,7 @@ pub(crate) async fn open<T: Target>(
             timed_out = true;
             break;
         };
-        let Some(step) = worker.draw(&mut dice) else {
+        let Some(step) = worker.draw(&mut rng) else {
             break;
         };
         let worker = Arc::clone(worker);
@@ -97,6 +102,7 @@ pub(crate) async fn open<T: Target>(
             drop(permit);
         });
         started += 1;
+        // Finished tasks are collected now, or the set would grow for the whole run.
         while let Some(ended) = tasks.try_join_next() {
             joined(ended);
         }
@@ -112,19 +118,20 @@ pub(crate) async fn open<T: Target>(
 }
 
 impl<T: Target> Worker<T> {
-    fn draw(&self, dice: &mut SeededRng) -> Option<Step> {
-        let action = self.plan.mix.draw(dice);
+    /// Chooses the next action and its key. Returns `None` if there is no key left for it.
+    fn draw(&self, rng: &mut SeededRng) -> Option<Step> {
+        let action = self.plan.mix.draw(rng);
         let index = match (action, self.plan.pattern) {
             (Action::Insert, _) => self.records.next(),
             (_, Pattern::Sequential) => {
                 let next = self.cursor.fetch_add(1, Ordering::Relaxed);
                 Some(next).filter(|next| *next < self.records.count())?
             }
-            (_, pattern) => pattern.draw(self.records.count(), dice)?,
+            (_, pattern) => pattern.draw(self.records.count(), rng)?,
         };
         let value = match action {
             Action::Read | Action::Delete => Bytes::new(),
-            Action::Update | Action::Insert | Action::ReadModifyWrite => self.payload.draw(dice),
+            Action::Update | Action::Insert | Action::ReadModifyWrite => self.payload.draw(rng),
         };
         Some(Step {
             action,
@@ -145,6 +152,7 @@ impl<T: Target> Worker<T> {
             .note(lane, Times { due, began, ended }, result);
     }
 
+    /// Performs an action. It reads first, unless it already has a causal context to write with.
     async fn act(&self, step: Step) -> Result<Done, Failure> {
         let Step {
             action,

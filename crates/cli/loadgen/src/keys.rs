@@ -59,22 +59,22 @@ impl Pattern {
     /// Selects one of `records` records, where 0 is the oldest; `None` if there are none.
     /// [`Sequential`](Self::Sequential) needs no random numbers; here it behaves like
     /// [`Uniform`](Self::Uniform). O(1).
-    pub fn draw(&self, records: u64, dice: &mut SeededRng) -> Option<u64> {
+    pub fn draw(&self, records: u64, rng: &mut SeededRng) -> Option<u64> {
         let newest = records.checked_sub(1)?;
         Some(match *self {
-            Self::Uniform | Self::Sequential => dice.below(records),
-            Self::Zipfian { exponent } => scatter(rank(records, exponent, dice), records),
-            Self::Latest { exponent } => newest - rank(records, exponent, dice),
+            Self::Uniform | Self::Sequential => rng.below(records),
+            Self::Zipfian { exponent } => scatter(rank(records, exponent, rng), records),
+            Self::Latest { exponent } => newest - rank(records, exponent, rng),
         })
     }
 }
 
 /// Returns a rank; 0 is the most popular.
-fn rank(records: u64, exponent: f64, dice: &mut SeededRng) -> u64 {
+fn rank(records: u64, exponent: f64, rng: &mut SeededRng) -> u64 {
     // Above 2^53 records, neighbouring ranks would merge; no store has that many.
     match Zipf::new(records as f64, exponent) {
-        Ok(zipf) => (zipf.sample(dice.rng()) as u64).clamp(1, records) - 1,
-        Err(_) => dice.below(records),
+        Ok(zipf) => (zipf.sample(rng.rng()) as u64).clamp(1, records) - 1,
+        Err(_) => rng.below(records),
     }
 }
 
@@ -113,15 +113,15 @@ mod tests {
 
         #[test]
         fn selected_records_exist(records in 1_u64..1 << 40, exponent in 0.0..3.0_f64, seed: u64) {
-            let mut dice = SeededRng::new(seed, 0);
+            let mut rng = SeededRng::new(seed, 0);
             let patterns = [
                 Pattern::Uniform,
                 Pattern::Zipfian { exponent },
                 Pattern::Latest { exponent },
             ];
             for pattern in patterns {
-                prop_assert!(pattern.draw(records, &mut dice).unwrap() < records);
-                prop_assert_eq!(pattern.draw(0, &mut dice), None);
+                prop_assert!(pattern.draw(records, &mut rng).unwrap() < records);
+                prop_assert_eq!(pattern.draw(0, &mut rng), None);
             }
         }
     }
@@ -153,12 +153,12 @@ mod tests {
         const RECORDS: u64 = 100;
         // The 99.99th percentile of chi-square with 99 degrees of freedom is 160.1. The seed is fixed.
         for &exponent in by_tier::<&[f64]>(&[0.99], &[0.0, 0.5, 0.99, 1.0, 1.5]) {
-            let mut dice = SeededRng::new(7, 0);
+            let mut rng = SeededRng::new(7, 0);
             let chances = exact(RECORDS, exponent);
-            let off = chi_square(&chances, 200_000, || rank(RECORDS, exponent, &mut dice));
+            let off = chi_square(&chances, 200_000, || rank(RECORDS, exponent, &mut rng));
             assert!(off < 160.1, "exponent {exponent}: {off}");
             let wrong = exact(RECORDS, exponent + 0.05);
-            let off = chi_square(&wrong, 200_000, || rank(RECORDS, exponent, &mut dice));
+            let off = chi_square(&wrong, 200_000, || rank(RECORDS, exponent, &mut rng));
             assert!(
                 off > 160.1,
                 "a slightly different exponent than {exponent} shows: {off}"
@@ -168,11 +168,11 @@ mod tests {
 
     #[test]
     fn patterns_favour_the_right_records() {
-        let mut dice = SeededRng::new(3, 0);
+        let mut rng = SeededRng::new(3, 0);
         let mut most = |pattern: Pattern| {
             let mut counts = [0; 64];
             for _ in 0..20_000 {
-                counts[usize::try_from(pattern.draw(64, &mut dice).unwrap()).unwrap()] += 1;
+                counts[usize::try_from(pattern.draw(64, &mut rng).unwrap()).unwrap()] += 1;
             }
             (0..64).max_by_key(|at| counts[*at]).unwrap()
         };

@@ -1,4 +1,4 @@
-//! Actions and their frequency.
+//! The operations of a workload, called *actions*, and how often each is chosen.
 
 use serde::{Deserialize, Serialize};
 
@@ -69,8 +69,8 @@ impl Mix {
     }
 
     /// Selects an action. O(number of actions).
-    pub fn draw(&self, dice: &mut SeededRng) -> Action {
-        let mut at = dice.below(self.sum());
+    pub fn draw(&self, rng: &mut SeededRng) -> Action {
+        let mut at = rng.below(self.sum());
         for (action, weight) in &self.weights {
             let weight = u64::from(*weight);
             if at < weight {
@@ -98,10 +98,10 @@ mod tests {
     #[test]
     fn actions_follow_their_weights() {
         let mix = Mix::new([(Action::Read, 95), (Action::Insert, 5), (Action::Delete, 0)]).unwrap();
-        let mut dice = SeededRng::new(1, 0);
+        let mut rng = SeededRng::new(1, 0);
         let mut counts = BTreeMap::new();
         for _ in 0..100_000 {
-            *counts.entry(mix.draw(&mut dice)).or_insert(0_i64) += 1;
+            *counts.entry(mix.draw(&mut rng)).or_insert(0_i64) += 1;
         }
         // Four standard deviations of 100,000 draws at 5 %: 276.
         assert!((counts[&Action::Insert] - 5_000).abs() < 276, "{counts:?}");

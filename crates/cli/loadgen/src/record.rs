@@ -1,4 +1,7 @@
-//! Measurements during a run.
+//! Collects the latencies and failures of a run in histograms and counters.
+//!
+//! An *action* is one operation of the workload, such as a read or an update. The *timeline*
+//! divides the run into equal intervals, called *windows*, to show how latency changes over time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +42,8 @@ pub(crate) struct Done {
 pub(crate) struct Recorder {
     warm_up: Duration,
     window: Duration,
-    shards: Vec<Mutex<Record>>,
+    /// Each has its own lock, so that concurrent tasks rarely wait for each other.
+    shards: Vec<Mutex<Measurements>>,
     progress: Arc<Progress>,
 }
 
@@ -66,9 +70,9 @@ impl Progress {
     }
 }
 
-/// All measurements.
+/// The measurements of one shard of the recorder, or the sum of all shards.
 #[derive(Debug)]
-pub(crate) struct Record {
+pub(crate) struct Measurements {
     /// Microseconds from the planned start to the end of successful actions.
     pub(crate) latencies: BTreeMap<Action, Latencies>,
     /// Microseconds between planned and actual start: the delay due to the load generator or to the
@@ -76,15 +80,19 @@ pub(crate) struct Record {
     pub(crate) lag: Latencies,
     /// By the window in which the actions ended.
     pub(crate) timeline: BTreeMap<u64, Latencies>,
+    /// The number of failures of each kind, and one of their messages.
     pub(crate) failures: BTreeMap<FailureKind, (u64, String)>,
+    /// Number of actions whose read found no value.
     pub(crate) missing: u64,
+    /// Number of writes that had to read their context first.
     pub(crate) read_first: u64,
+    /// The greatest number of siblings that a read has returned.
     pub(crate) values_max: usize,
     /// When the last action ended.
     pub(crate) last: Duration,
 }
 
-impl Default for Record {
+impl Default for Measurements {
     fn default() -> Self {
         Self {
             latencies: BTreeMap::new(),
@@ -146,8 +154,8 @@ impl Recorder {
         Arc::clone(&self.progress)
     }
 
-    /// Records an action, unless its planned start was during the warm-up. `lane` distributes the
-    /// tasks over the locks.
+    /// Records an action, unless its planned start was during the warm-up. `lane` is the number of
+    /// the calling task, and selects the shard.
     pub(crate) fn note(&self, lane: usize, at: Times, result: Result<Done, Failure>) {
         let counter = match &result {
             Ok(_) => &self.progress.done,
@@ -166,6 +174,8 @@ impl Recorder {
         record.lag.add(at.began.saturating_sub(at.due));
         match result {
             Ok(done) => {
+                // Latency counts from the planned start, so that a stall also shows in the actions
+                // that it has delayed (no coordinated omission).
                 let latency = ended.saturating_sub(due);
                 record
                     .latencies
@@ -190,8 +200,8 @@ impl Recorder {
     }
 
     /// Returns the sum of all measurements, and the length of a window of the timeline.
-    pub(crate) fn sum(&self) -> (Record, Duration) {
-        let mut sum = Record::default();
+    pub(crate) fn sum(&self) -> (Measurements, Duration) {
+        let mut sum = Measurements::default();
         for shard in &self.shards {
             sum.add(&shard.lock());
         }
@@ -199,7 +209,7 @@ impl Recorder {
     }
 }
 
-impl Record {
+impl Measurements {
     fn add(&mut self, other: &Self) {
         for (action, latencies) in &other.latencies {
             merge(
@@ -241,4 +251,5 @@ fn micros(time: Duration) -> u64 {
 }
 
 const SHARDS: usize = 8;
+/// A run of more seconds than this gets windows that are longer than 1 s.
 const WINDOWS_MAX: u32 = 120;

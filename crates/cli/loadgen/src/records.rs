@@ -1,4 +1,7 @@
-//! Existing records, their values, and their last known contexts.
+//! Tracks which records exist in the store under load, and their last known causal contexts. Also
+//! makes the values to write.
+//!
+//! As in YCSB, a *record* is a key with its value. Records are numbered from 0.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -97,11 +100,11 @@ impl Payload {
         }
     }
 
-    pub(crate) fn draw(&self, dice: &mut SeededRng) -> Bytes {
+    pub(crate) fn draw(&self, rng: &mut SeededRng) -> Bytes {
         let span = self.size.max.saturating_sub(self.size.min) as u64 + 1;
         // Both are less than a length of type `usize`.
-        let length = self.size.min + dice.below(span) as usize;
-        let start = dice.below((self.bytes.len() - length) as u64 + 1) as usize;
+        let length = self.size.min + rng.below(span) as usize;
+        let start = rng.below((self.bytes.len() - length) as u64 + 1) as usize;
         self.bytes.slice(start..start + length)
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::cpu::CpuUse;
 use crate::mix::Action;
 use crate::plan::Plan;
-use crate::record::{Latencies, Record};
+use crate::record::{Latencies, Measurements};
 use crate::target::FailureKind;
 
 /// The results of several runs, and a description of the setup.
@@ -144,7 +144,7 @@ impl RunResult {
     pub(crate) fn new(
         name: String,
         plan: Plan,
-        record: &Record,
+        record: &Measurements,
         window: Duration,
         unsent: u64,
     ) -> Self {

@@ -61,7 +61,7 @@ impl<T: Target> Session<T> {
                 next: Arc::clone(&next),
                 records: self.records.count(),
                 payload: payload.clone(),
-                dice: SeededRng::new(seed, FILL_STREAMS + lane as u64),
+                rng: SeededRng::new(seed, FILL_STREAMS + lane as u64),
             };
             tasks.spawn(filler.fill());
         }
@@ -171,7 +171,7 @@ struct Filler<T: Target> {
     next: Arc<AtomicU64>,
     records: u64,
     payload: Payload,
-    dice: SeededRng,
+    rng: SeededRng,
 }
 
 impl<T: Target> Filler<T> {
@@ -198,7 +198,7 @@ impl<T: Target> Filler<T> {
         let seen = self.target.read(key(index)).await?;
         let context = match seen.values {
             0 => {
-                let value = self.payload.draw(&mut self.dice);
+                let value = self.payload.draw(&mut self.rng);
                 self.target.write(key(index), value, seen.context).await?
             }
             _ => seen.context,
