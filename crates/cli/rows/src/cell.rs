@@ -1,4 +1,7 @@
-//! Spells bytes as a cell that a spreadsheet keeps as text, and reads such cells.
+//! Escapes bytes as a CSV cell that a spreadsheet keeps as text, and reads such cells.
+//!
+//! Text that a spreadsheet could take for a number, a date or a formula gets a leading apostrophe.
+//! Bytes that are not safe as text are written as `base64:` and their encoding.
 
 use std::borrow::Cow;
 
@@ -80,6 +83,7 @@ fn needs_base64(text: &str, delimiter: char) -> bool {
         || text.split(is_other_delimiter).skip(1).any(is_formula)
 }
 
+/// Returns whether text needs no apostrophe to be read back unchanged.
 fn stays_text(text: &str) -> bool {
     let (word, rest) = text.split_at(
         text.find(|c: char| !c.is_alphabetic())
@@ -101,6 +105,7 @@ fn stays_text(text: &str) -> bool {
         && !text.starts_with(BASE64)
 }
 
+/// Returns a cell without surrounding spaces and leading apostrophes.
 pub(crate) fn bare(cell: &str) -> &str {
     cell.trim().trim_start_matches('\'')
 }

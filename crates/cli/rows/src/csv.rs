@@ -36,9 +36,13 @@ pub(crate) struct Table {
     pub(crate) skipped_lines: u64,
 }
 
+/// How the columns of a file become records.
 enum Layout {
+    /// The format of an export.
     Own(OwnColumns),
+    /// One row for each counter, member of a set, or field of a map.
     Elements(ElementColumns),
+    /// Any table. The options name the column of the key.
     Named(Columns),
 }
 

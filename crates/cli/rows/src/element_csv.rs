@@ -1,8 +1,12 @@
-//! Counters, sets and maps in CSV.
+//! Writes and reads counters, sets and maps as CSV.
 //!
-//! An export writes its header before it has seen any record, and programs rely on its six columns.
-//! So it has the type in the column `sibling`, where earlier releases reject it. Other files can
-//! have [columns for elements](ElementColumns).
+//! An *element* is a counter, a member of a set, or a field of a map. There are two layouts:
+//!
+//! - An export writes its header before it has seen any record, and programs rely on its six
+//!   columns. So the type of an element is a *label* in the column `sibling`, which otherwise has a
+//!   number. Earlier releases reject such a row. An element that has both bytes and a number takes
+//!   two rows, its *halves*.
+//! - Other files can have [columns for elements](ElementColumns), and one row for each element.
 
 use bytes::Bytes;
 
@@ -71,6 +75,7 @@ pub(crate) fn from_labelled(labels: &[String], rows: Record) -> Result<Record, S
     for (label, value) in labels.iter().zip(rows.values) {
         let half = parts_of(label, rows.sort.clone(), value)?.element()?;
         match &mut element {
+            // A second row is always the one with the number, as `are_halves` has checked.
             Some(first) => first.number = half.number,
             None => element = Some(half),
         }
@@ -82,11 +87,13 @@ pub(crate) fn from_labelled(labels: &[String], rows: Record) -> Result<Record, S
     })
 }
 
+/// Converts one labelled row. `name` is its cell in the column `sort`: the member or the field.
 fn parts_of(label: &str, name: Option<Bytes>, value: Value) -> Result<Parts, String> {
     if value.content_type.is_some() {
         return Err(NOT_PLAIN.into());
     }
 
+    // Only the label `map-counter` leaves this `None`.
     let kind = Kind::named(label).or((label == STRING).then_some(Kind::Counter));
     let mut parts = Parts {
         kind: Some(kind.unwrap_or(Kind::Map).name().into()),
@@ -97,6 +104,7 @@ fn parts_of(label: &str, name: Option<Bytes>, value: Value) -> Result<Parts, Str
     match kind {
         Some(Kind::Set) => {
             parts.member = parts.field.take();
+            // A member has no value. An empty cell passes, and any other is refused later.
             parts.value = Some(value.bytes).filter(|bytes| !bytes.is_empty());
         }
         Some(Kind::Map | Kind::Expiry) => parts.value = Some(value.bytes),

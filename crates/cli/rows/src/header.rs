@@ -1,4 +1,7 @@
-//! The header of CSV: its delimiter, its columns, and what tells it from a title.
+//! Recognises the header row of a CSV file, and detects its delimiter and its columns.
+//!
+//! A *title* is text above the header, as spreadsheets often have it. It must not be taken for the
+//! header, even if it mentions the column of the key.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

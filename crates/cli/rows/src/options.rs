@@ -1,4 +1,4 @@
-//! What the caller knows about a file.
+//! The options for reading a file, such as its format, its encoding and the column of the key.
 
 use crate::SortNumbers;
 

@@ -1,4 +1,7 @@
-//! The CSV of an export.
+//! Writes and reads the CSV format of `dynamokv export`.
+//!
+//! Each sibling of a key has its own row. These rows are consecutive, and the column `sibling`
+//! numbers them from 1. For counters, sets and maps, see `element_csv`.
 
 use std::{
     fmt::Display,

@@ -1,4 +1,4 @@
-//! The JSON Lines of an export.
+//! Writes and reads the JSON Lines format of `dynamokv export`.
 
 use std::{
     fmt,

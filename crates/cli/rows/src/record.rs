@@ -1,4 +1,4 @@
-//! What a file holds.
+//! The records and rows that are read from a file or written to one, in any format.
 
 use bytes::Bytes;
 
