@@ -1,4 +1,4 @@
-//! What backups and restores need of a cluster, and of the program that runs them.
+//! The trait through which backups and restores reach a cluster and report to the operator.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -1,4 +1,9 @@
-//! Makes a backup, or continues one.
+//! Makes a backup, or continues one that was interrupted.
+//!
+//! A backup first writes its *plan*: the manifest without any data. It then copies each *shard*,
+//! one of 16 equal parts of the ring, and writes the manifest last. A differential backup has only
+//! what differs from its *base*, an earlier full backup. The *incarnation* of a keyspace counts how
+//! often it was dropped or cleared.
 //!
 //! Invariant: a backup that [is complete](Manifest::is_complete) has read each keyspace in one
 //! incarnation, and its base was intact when it was made.
@@ -34,7 +39,7 @@ pub struct CreateOptions {
     pub resume: Option<bool>,
     /// Whether its files are read back in the end.
     pub verify: bool,
-    /// Number of owners of each key that must answer; by default R. With 1 it has all that can be
+    /// Number of replicas of each key that must answer; by default R. With 1 it has all that can be
     /// read, and may be incomplete.
     pub quorum: Option<u32>,
     /// Number of shards that are read at the same time; 0 means 1. Each holds a file in memory.
@@ -64,7 +69,7 @@ pub async fn create<C: Cluster>(
         plan.catalog.tokens = Some(cluster.tokens().await?);
     }
 
-    // A caller without the role leaves no files.
+    // A trial read comes first, so that a caller without the required role leaves no files.
     cluster.read(&creation.request(0), 0).await?;
 
     let resumed = creation.resume(&plan).await?;
@@ -82,6 +87,7 @@ pub async fn create<C: Cluster>(
         .buffered(options.at_once.max(1))
         .try_collect()
         .await?;
+    // Keyspaces may have been dropped, cleared or restored while the shards were read.
     note_changes(&mut draft.manifest, creation.plan().await?)?;
 
     // The files of an earlier command may have been damaged since.

@@ -1,4 +1,4 @@
-//! A backup that is being written.
+//! A backup that is being written: it has a plan and progress files, but no manifest yet.
 
 use crate::manifest::{self, MANIFEST, PLAN, PRUNED};
 use crate::write::Progress;
@@ -97,10 +97,12 @@ impl Draft {
         }
         verified?;
 
+        // A prune may have deleted files of this backup or its base meanwhile.
         for part in self.base.iter().chain([&backup]) {
             part.check_files().await?;
         }
 
+        // Two commands can resume the same backup. A manifest that exists already is kept.
         if let Some(other) = manifest::load::<Manifest>(&backup.location, MANIFEST).await? {
             backup.manifest = other.into();
         } else {

@@ -1,4 +1,5 @@
-//! What a backup or an export lacks because replicas have not answered.
+//! Records the *gaps* of a backup or an export: the partitions of which too few replicas have
+//! answered, so that keys may be missing or outdated.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! What a backup says of itself, and the JSON files that have it.
+//! The manifest of a backup, which describes its cluster, keyspaces and files, and is stored as
+//! JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 

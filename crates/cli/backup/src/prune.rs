@@ -1,4 +1,7 @@
 //! Deletes old backups.
+//!
+//! A *series* is the backups of the same keyspaces of the same cluster. A *base* is the full backup
+//! that a differential one needs.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -27,6 +30,7 @@ impl Repository {
         // The full backups that the last unreadable one may need: one of each series.
         let mut possible_bases = None::<Vec<&Manifest>>;
 
+        // The newest comes first, since later backups decide whether an earlier one stays.
         for (name, found) in self.all().into_iter().rev() {
             let later = |of: &Manifest| {
                 usable
@@ -107,6 +111,8 @@ impl Repository {
         for name in names.iter().chain(&self.pruned) {
             let location = self.location.child(name);
             if !self.pruned.contains(name) {
+                // This file is written first and deleted last, so that the next call can finish an
+                // interrupted deletion.
                 location.put(PRUNED, Bytes::new()).await?;
                 location.delete(vec![MANIFEST.to_owned()]).await?;
             } else if location.get(PRUNED).await?.is_none() {

@@ -1,4 +1,7 @@
-//! Reads a complete backup, together with its base.
+//! Reads a complete backup. A differential one is merged with its *base*, the full backup from
+//! which it differs.
+//!
+//! A *salvage* is a read that skips damaged files instead of failing.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -148,6 +151,7 @@ impl Records {
         };
 
         loop {
+            // Both are sorted by position. For equal keys, the differential backup wins.
             if let Some(base) = &mut self.base {
                 let order = match (base.peek().await?, self.own.peek().await?) {
                     (Some(old), Some(new)) => old.cmp(new),
@@ -169,6 +173,7 @@ impl Records {
             let Some(record) = self.own.next().await? else {
                 return Ok(None);
             };
+            // An empty record says that the key was gone when the differential backup was made.
             let has_vanished = record.state.is_empty() && record.values.is_empty();
             if !has_vanished {
                 return Ok(Some(entry(record, self.own.lacks_values)));

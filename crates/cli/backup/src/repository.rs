@@ -1,4 +1,4 @@
-//! The backups in a location.
+//! Finds the backups in a location, which is a directory or a path in an S3 bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Marks records so that they replace their counters, sets and maps as a whole.
+//!
+//! Each element, such as a member of a set, is a record of its own. Writing these records alone
+//! would leave the other elements that the key has in the cluster. So the elements are divided into
+//! *spans*, ranges of sort keys, and one record of each span lists the elements that are to stay.
 
 use bytes::Bytes;
 use dynamokv_proto::pb::{Record, RecordValue};

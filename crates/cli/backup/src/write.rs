@@ -1,4 +1,9 @@
-//! Writes the files of one shard from pages of records.
+//! Writes the files of one shard of a backup from pages of records.
+//!
+//! Each data file has a keys file, with the same keys and a hash of each record. A differential
+//! backup walks the keys files of its *base*, the last full backup, in step with the pages. It
+//! leaves out each record whose hash is unchanged, and writes an empty record for each key that has
+//! *vanished*: the base has it, but the cluster does not.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -69,6 +74,7 @@ impl<'a> ShardWriter<'a> {
             .base
             .as_ref()
             .map(|base| base.files(number, Kind::Keys));
+        // A resumed backup skips the keys of the base that it has compared already.
         if let Some(base) = base.as_mut().filter(|_| !progress.is_done) {
             for _ in 0..progress.compared {
                 base.next().await?;
@@ -103,6 +109,7 @@ impl<'a> ShardWriter<'a> {
         shard
             .absent
             .extend(page.absent.into_iter().map(|answer| answer.node));
+        // `lost` has both gaps and damaged keys. Only the damaged keys remain to be counted.
         shard.gaps.take_from(&mut page.lost);
         shard.lost += page.lost.len() as u64;
         shard.version_floor = shard.version_floor.max(page.version_floor);
@@ -113,6 +120,7 @@ impl<'a> ShardWriter<'a> {
         }
         let is_due = now_ms.abs_diff(self.progress.saved_ms) >= SAVE_EVERY_MS;
         if self.progress.is_done || is_due || self.is_full() {
+            // The files come first, since the progress may name only files that are durable.
             self.save_files().await?;
             self.progress.saved_ms = now_ms;
             let name = Progress::file_name(self.number);
@@ -148,6 +156,8 @@ impl<'a> ShardWriter<'a> {
             Some(_) => self.pass_base(Some(&file::position(&record)?)).await?,
             None => None,
         };
+        // The hash is that of the encoded record. So the record is appended first, and removed
+        // again if the base has the same one.
         let before = self.data.len();
         append(&record, &mut self.data);
         let hash = xxh3_128(&self.data[before..]).to_le_bytes();
@@ -227,6 +237,7 @@ fn with_state(record: Record, state: Bytes) -> Record {
     Record {
         values: Vec::new(),
         state,
+        // A version above 0 marks a linearizable key, which is part of its position.
         version: record.version.min(1),
         ..record
     }

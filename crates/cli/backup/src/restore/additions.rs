@@ -1,5 +1,5 @@
-//! What a restore adds beside its keyspaces: denied certificates, and the name of the cluster that it
-//! replaces. That of a whole backup also adds tokens and cluster settings.
+//! Restores what is not data: denied certificates, and the id of the cluster that this one
+//! replaces. The restore of a whole backup also adds access tokens and cluster settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
-//! The identity of a restore, which it leaves in the cluster with each keyspace until it has ended.
+//! Marks keyspaces as being restored, so that a restore can be continued or notice interference.
 //!
-//! A keyspace has one claim, which holds for one incarnation. So a restore can be continued from any
-//! machine, but not after another restore, a drop or a clear.
+//! A *claim* names the backup, the options and the run of a restore. The cluster stores one for
+//! each keyspace until the restore has ended, or the keyspace is dropped or cleared. So a restore
+//! can be continued from any machine, but not after another restore, a drop or a clear.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,13 +1,17 @@
-//! Restores a backup.
+//! Restores a backup into a running cluster.
 //!
-//! 1. It makes the [`choice`] of the backup, and decides for each of the [`targets`] how it is written.
-//! 2. It checks every file of data, denies certificates, creates the keyspaces, and leaves its
-//!    [`claim`] with each.
-//! 3. It writes every record, also if it continues itself: any key may have changed since.
-//! 4. It checks the account and its claims, makes the [`additions`], and ends the claims.
+//! A restore has four steps:
+//!
+//! - It chooses the backup ([`choice`]), and decides how each keyspace is written ([`targets`]).
+//! - It verifies every data file, denies certificates, and creates the keyspaces. It marks each
+//!   keyspace as being restored by this run ([`claim`]).
+//! - It writes every record, even if it continues an earlier run: any key may have changed since.
+//! - It checks that every record was answered and that it still has its claims. Then it adds tokens
+//!   and settings ([`additions`]), and ends the claims.
 //!
 //! Invariant: if the outcome [is complete](Outcome::is_complete), the cluster has answered for each
-//! record in this run, and no keyspace was dropped, cleared or claimed by another restore meanwhile.
+//! record in this run, and no keyspace was dropped, cleared or claimed by another restore
+//! meanwhile.
 
 mod additions;
 mod choice;
@@ -177,7 +181,7 @@ impl Restore {
             .retain(|_, target| !outcome.skipped.contains_key(&target.name));
         claim::take(cluster, &self.claims()).await?;
 
-        // The claims tell only of later drops.
+        // A claim reveals only a drop that follows it, so an earlier one is looked for here.
         let now = cluster.describe().await?.catalog;
         if let Some(Target { name, .. }) = self
             .targets
@@ -194,6 +198,7 @@ impl Restore {
         self.check_account(sent, &outcome)?;
 
         self.additions.restore(cluster).await?;
+        // Otherwise the claims stay, so that the same command continues this restore.
         if outcome.is_final() {
             self.additions.name_predecessor(cluster).await?;
             claim::end(cluster, self.claims().keys(), "finished").await?;
@@ -211,7 +216,8 @@ impl Restore {
         self.targets.values().map(claim).collect()
     }
 
-    /// Creates the keyspaces, and raises the versions of their registers. Returns those that fail.
+    /// Creates the keyspaces, and raises the versions of linearizable keys. Returns those that
+    /// fail.
     async fn prepare<C: Cluster>(&self, cluster: &C) -> BTreeMap<String, C::Error> {
         let mut floor = self
             .manifest()
@@ -226,6 +232,7 @@ impl Restore {
                 target.create(cluster).await?;
                 if let Some(lowest) = floor.filter(|_| target.is_linearizable) {
                     cluster.raise_versions(lowest).await?;
+                    // The floor applies to the whole cluster, so it is raised only once.
                     floor = None;
                 }
                 Ok(())

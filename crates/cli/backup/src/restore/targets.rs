@@ -1,4 +1,7 @@
-//! Decides what a restore does with each keyspace.
+//! Decides for each keyspace of a restore whether it is created, and in which mode it is written.
+//!
+//! A *target* is a keyspace of the backup together with its name in the cluster. *Late keys* are
+//! keys that are set aside when their keyspace is created or restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
