@@ -1,3 +1,5 @@
+//! The errors of commands, with their exit codes and their advice to the user.
+
 use std::borrow::Cow;
 use std::error::Error as _;
 use std::io;

@@ -1,4 +1,8 @@
-//! Connections to the admin service of nodes.
+//! Connects to the admin service of nodes, and sends it queries and admin commands.
+//!
+//! [`Connect`] has the connection options of the command line, and chooses a node. [`Admin`] is the
+//! client of one node. Connections can be *bound* to the id of a cluster, so that a node of another
+//! cluster at the same address is not used by mistake.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -340,6 +344,7 @@ impl Admin {
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let answer = match self.call(request_body.clone(), call.clone()).await {
+            // A status with a source comes from the transport, not from the node.
             Err(status) if status.source().is_some() => {
                 tokio::time::sleep(RETRY_AFTER).await;
                 self.call(request_body, call).await
@@ -539,6 +544,7 @@ pub(crate) async fn query_each<A>(
     let queries = present.map(|member| {
         let query = &query;
         async move {
+            // The node that now has this address would answer in place of the member.
             if let Some(other) = successor(members, member) {
                 let reason = format!("{} ({}) runs there", other.name, other.node);
                 return (member.clone(), Err(reason));

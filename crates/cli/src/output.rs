@@ -1,4 +1,7 @@
-//! Output: tables for people, JSON for programs.
+//! Prints results: tables for people, and JSON for programs.
+//!
+//! A [`View`] is a result that can be printed in both ways. A [`Tone`] is the meaning of a colour,
+//! such as a warning, and [`Ink`] applies it if colours are on.
 
 use std::io::{self, IsTerminal, Write};
 

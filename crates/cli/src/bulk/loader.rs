@@ -17,8 +17,11 @@ use super::nodes::{Retries, Services};
 use super::{Nodes, Pace};
 use crate::error::{Error, Result};
 
-/// All restores use the checkpoint with this id, so that a keyspace has one. Its text begins with the
-/// fence and a space.
+/// The id of the checkpoint, a text that the cluster stores for each keyspace during a restore. All
+/// restores use this id, so that a keyspace has only one.
+///
+/// The text begins with the *fence*, a random number of the command, and a space. Nodes refuse a
+/// batch with another fence, which stops a restore that another one has replaced.
 pub(crate) const CHECKPOINT: u64 = u64::from_be_bytes(*b"restores");
 
 const BATCH_RECORDS: usize = 256;
@@ -71,7 +74,7 @@ impl<T> Default for Loaded<T> {
     }
 }
 
-/// The method, the address of the first owner, and a number.
+/// The method, the address of the key's first replica, and a number below `LANES_OF_A_NODE`.
 type Lane = (Method, Option<String>, u64);
 
 /// A batch that has ended, by its lane.
@@ -83,6 +86,7 @@ struct Batch<T> {
     bytes: usize,
 }
 
+/// Collects records into one batch for each lane, and sends the batches that are full.
 pub(crate) struct Loader<T> {
     nodes: Arc<Nodes>,
     pace: Pace,
@@ -243,6 +247,7 @@ async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Load
             }
         }
 
+        // Any progress restarts the timeout.
         if left.len() < count {
             retries = Retries::default();
         }

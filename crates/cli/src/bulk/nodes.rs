@@ -34,7 +34,7 @@ const ANSWER_TIME_FACTOR: u32 = 4;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(480);
 /// Until then, a node that has not answered may itself be waiting for another one.
 const STEP_TIME: Duration = Duration::from_secs(7);
-/// A request is retried for so long, in which the cluster notices a node that is down.
+/// How long a request is retried. The cluster notices a node that is down within this time.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -180,7 +180,7 @@ impl Nodes {
 
             self.links.fail(address);
 
-            // A node that works knows more than a connection that fails.
+            // A node's own error says more than a later failure to connect.
             let cause = refusal.clone().unwrap_or(error);
             if !retries.pause(self, &cause).await {
                 return Err(Error::NotDone(cause));

@@ -1,4 +1,4 @@
-//! Keeps work below a rate.
+//! Limits the bytes per second that a bulk command, such as a backup or an import, reads or writes.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use dynamokv_outbox::RateLimiter;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-/// Time that was not used is made up for up to this, so that no burst follows a stall.
+/// Longest idle time that later work may make up for, so that no burst follows a stall.
 const CREDIT_MAX: Duration = Duration::from_millis(100);
 
 /// The rate in bytes per second with its limiter; `None` without a limit.
@@ -26,14 +26,16 @@ impl Pace {
         Some((rate.get() as f64 * time.as_secs_f64()) as u32)
     }
 
-    /// Waits for as long as work of this size may take.
+    /// Counts `bytes` against the rate, and waits until the rate allows them.
     pub(crate) async fn pay(&self, bytes: u64) {
         let Some((_, limiter)) = &self.0 else {
             return;
         };
 
+        // The lock is held during the sleep, so concurrent callers take turns.
         let mut limiter = limiter.lock().await;
         let now = Instant::now().into_std();
+        // A reservation that is dated back uses up to `CREDIT_MAX` of the idle time before it.
         limiter.reserve(bytes, now.checked_sub(CREDIT_MAX).unwrap_or(now));
         let free_at = limiter.free_at(now);
         if free_at > now {

@@ -1,4 +1,4 @@
-//! Reads pages of records, and tells what they lack.
+//! Reads the records of a cluster page by page, and warns of absent nodes and damaged keys.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

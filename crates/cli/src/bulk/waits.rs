@@ -1,4 +1,4 @@
-//! Tells what a long command waits for.
+//! Prints why a long command is waiting, at a limited rate.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! One attempt of a write, which a later command can retry or settle.
+//! Gives a write an idempotency key, and tells the user what to do if its outcome is unknown.
+//!
+//! The user can run the command again with the same key, and the write is not applied twice. For a
+//! linearizable key, `dynamokv settle` instead finds out whether the write was applied, and makes
+//! sure that it is not applied later.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,18 +15,22 @@ use crate::content::{BASE64_MARK, Content};
 use crate::error::Error;
 use crate::node::Connect;
 
-/// The name of a write, and the time of its first attempt.
+/// The idempotency key of a write, and the time of its first attempt.
 pub(super) struct Attempt {
     pub(super) idempotency_key: String,
-    /// Since the Unix epoch. The advice has this and not an age, which would be too low when it is
-    /// followed: a key that has forgotten the write could then deny it.
+    /// Since the Unix epoch. The error message gives the user this time and not an age. An age
+    /// would be too low by the time of the retry, and a key that has forgotten the write could then
+    /// report that it was never applied.
     first_sent: Duration,
     pub(super) is_retry: bool,
 }
 
 impl Attempt {
     pub(super) fn new(retry: &Retry) -> Self {
+        // Each `RandomState` has random keys, so its hashes serve as random numbers.
         let random = |part| RandomState::new().hash_one(part);
+        // `@slot/NAME/NUMBER` is the form that the client libraries use too. See
+        // docs/reference/retries.md.
         let drawn = || format!("@slot/{:016x}{:016x}/1", random(0), random(1));
         let earlier = retry.sent_ms.map(Duration::from_millis);
         let earlier = earlier.or(retry.age.map(|age| now().saturating_sub(age)));
@@ -51,8 +59,8 @@ impl Attempt {
         }
     }
 
-    /// Adds to an unknown outcome how to resolve it. `is_linearizable` is false if the keyspace may
-    /// be of another kind.
+    /// Adds the commands that resolve an unknown outcome to its error. `is_linearizable` is false
+    /// if the keyspace may be of another kind.
     pub(super) fn advise(
         &self,
         error: Error,
@@ -61,6 +69,7 @@ impl Attempt {
     ) -> Error {
         let error = match error {
             Error::Unknown(_) => error,
+            // That a retry was not applied says nothing about the attempts before it.
             _ if self.is_retry && error.is_not_done() => Error::Unknown(format!(
                 "an earlier attempt may have been applied, and this one was not sent: {error}"
             )),
@@ -93,7 +102,7 @@ fn now() -> Duration {
         .unwrap_or_default()
 }
 
-/// Returns a key as the last words of a command.
+/// Returns a key as the last arguments of a command, after the flag or `--` that it needs.
 fn key_argument(key: &KeyBytes) -> String {
     let line = Content::of(key.as_bytes()).as_key();
     let before = match &line {

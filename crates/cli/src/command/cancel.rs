@@ -1,4 +1,4 @@
-//! Takes membership requests back.
+//! `dynamokv cancel`: withdraws membership requests that are not committed yet.
 
 use dynamokv_rpc::operator::{self, cancel_call};
 use dynamokv_rpc::pb::CancelResponse;

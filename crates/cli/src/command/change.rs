@@ -1,4 +1,7 @@
-//! Commands that change the cluster: preview, confirm, apply, and follow if requested.
+//! Commands that change the members, the number of replicas or the settings of the cluster.
+//!
+//! A membership command shows a preview, asks for confirmation, and sends its request. With
+//! `--wait`, it then polls one member, the *observer*, until the change has finished.
 
 use std::fmt::Display;
 
@@ -131,7 +134,8 @@ pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Res
     finish(ordered, &args.connect, observer, screen, look).await
 }
 
-/// Follows the change through `observer`, if there is one, and shows the result.
+/// Follows the change through `observer`, if there is one, and shows the result. `look` asks the
+/// observer whether the request has finished.
 pub(super) async fn finish(
     mut ordered: Ordered,
     connect: &Connect,
@@ -202,9 +206,11 @@ fn following_failed(error: impl Display) -> Error {
 
 /// A change before it is applied.
 pub(super) struct Plan<'a> {
+    /// The name of the admin command, as the output shows it.
     pub(super) order: &'static str,
     pub(super) admin: &'a Admin,
     pub(super) members: &'a [Member],
+    /// The node that the change concerns, or else the one that is connected.
     pub(super) subject: Member,
     pub(super) free_space: SpaceCheck<'a>,
 }

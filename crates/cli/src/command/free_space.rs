@@ -1,4 +1,7 @@
-//! Checks whether the data of a membership change fits on the disks.
+//! Checks whether the data that a membership change moves fits on the disks.
+//!
+//! A *shortage* is a node that would receive more than its free space. Sizes are estimated from a
+//! sample, so a shortage is *clear* only if it exceeds the sampling error.
 
 use dynamokv_rpc::operator::Shortage;
 use dynamokv_rpc::pb::{Member, PlannedShare};

@@ -1,5 +1,5 @@
-//! Tells of late keys, and discards them. They come from members that were down when their keyspace
-//! was created.
+//! Reports and discards *late keys*: keys that were set aside, because they come from members that
+//! were down when their keyspace was created.
 
 use dynamokv::api::KeyspaceSettings;
 use dynamokv_rpc::pb::{ClusterSetting, KeyspaceSizeResponse, SettingsResponse};

@@ -1,7 +1,8 @@
-//! Tells what has become of a membership request.
+//! Finds out whether a membership request, such as a leave, is pending, finished or cancelled.
 //!
-//! The end of a change does not tell that: the requests of an aborted change are planned anew,
-//! unless they were withdrawn.
+//! A *request* is what an operator has asked for. The cluster carries out requests in a *change* of
+//! the ring, which is *open* while it runs. The end of a change does not tell the outcome of a
+//! request: the requests of an aborted change are planned again, unless they were withdrawn.
 
 use std::cell::Cell;
 
@@ -64,6 +65,8 @@ impl<'a> Leave<'a> {
             return Ok(Outcome::Pending);
         }
 
+        // The observer lacks the request either because it was cancelled, or because gossip has not
+        // brought it yet. The leaving node knows which.
         let is_cancelled = match self.leaver.status().await {
             Ok(own) => own.status() == NodeStatus::Up,
             Err(_) => self.was_seen.get(),
@@ -83,7 +86,7 @@ pub(super) async fn of_removal(admin: &Admin, node: &str) -> Result<Outcome> {
     ))
 }
 
-/// `admin` is the node whose place changes.
+/// Returns the outcome of a change of weight or zone. `admin` is the node that it concerns.
 pub(super) async fn of_place(admin: &Admin, asked: &SetPlaceRequest) -> Result<Outcome> {
     let ring = admin.ring(None).await?;
     let own = admin.own_member(&admin.members().await?).await?;

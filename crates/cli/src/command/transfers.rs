@@ -35,8 +35,8 @@ async fn no_change_open(admin: &Admin) -> Result<Outcome> {
     ))
 }
 
-/// Shows progress until `look` finds that the request has ended. Nodes that do not answer are
-/// skipped, because they may be leaving.
+/// Shows progress until the request has ended. `look` asks a node for its outcome. Nodes that do
+/// not answer are skipped, because they may be leaving.
 pub(super) async fn follow(
     connect: &Connect,
     admin: &Admin,
@@ -51,13 +51,13 @@ pub(super) async fn follow(
         let has_failed_before = mem::replace(&mut has_just_failed, observed.is_err());
 
         match observed {
-            // A look takes several calls, and a change can end between them. So two must agree.
+            // A poll takes several calls, and a change can end between them. So two must agree.
             Ok(outcome) if outcome != Outcome::Pending && outcome == previous => {
                 return Ok(outcome);
             }
             Ok(outcome) => previous = outcome,
             Err(error) if has_failed_before => return Err(error),
-            // A pause of the node may outlast the timeout of one look.
+            // A pause of the node may outlast the timeout of one poll.
             Err(_) => {}
         }
         tokio::time::sleep(POLL).await;

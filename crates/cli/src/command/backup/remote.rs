@@ -1,4 +1,5 @@
-//! The nodes and the terminal, as the [`Cluster`] of a backup or a restore.
+//! Implements [`Cluster`] for backups and restores: calls go to the nodes over gRPC, and messages
+//! and progress go to the terminal.
 
 use std::cell::RefCell;
 use std::sync::Arc;

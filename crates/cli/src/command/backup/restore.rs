@@ -1,4 +1,4 @@
-//! Restores a backup: shows the plan, asks, and gives the account.
+//! Restores a backup: shows the plan, asks for confirmation, and reports what was written.
 
 use dynamokv_backup::{Cluster, Mode, Outcome, Restore, RestoreOptions, Target};
 

@@ -17,7 +17,7 @@ const KEYS_MAX: usize = 3_500_000;
 pub(super) struct Duplicates {
     /// Hashes stand for the keys, since a collision costs only a needless warning.
     seen: HashSet<u64>,
-    /// The place of the first key for which `seen` had no room.
+    /// The file and line of the first key that did not fit into `seen`.
     full_from: Option<String>,
     pub(super) count: u64,
 }

@@ -1,4 +1,7 @@
-//! The keyspace that takes a database of Redis, with its clock and its limit.
+//! Converts the values of a Redis database to records of the keyspace that they are imported into.
+//!
+//! The form of the records depends on the kind of the keyspace, and their expiry on the clock of
+//! the cluster. Both are found out first, if necessary by a *probe*: a write that leaves no value.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Sends admin commands that the members confirm, and tells for which ones they wait.
+//! Sends admin commands that the members must confirm, and prints which members are awaited.
 
 pub(super) mod stranded;
 

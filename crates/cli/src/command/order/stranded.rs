@@ -1,4 +1,5 @@
-//! Asks before a change of settings that would strand stored data.
+//! Asks for confirmation before a change of settings that would *strand* data: the data would
+//! remain stored, but requests for it would be refused.
 
 use dynamokv_rpc::pb::control_call::Operation;
 use dynamokv_rpc::pb::control_client::ControlClient;
