@@ -1,4 +1,4 @@
-//! `dynamokv top` and `dynamokv events`
+//! The output of `dynamokv top` and `dynamokv events`: the sources of load, and recent events.
 
 use dynamokv_console::{Event, Events, KeyspaceUse, Silent, Top};
 use dynamokv_rpc::pb::RankedKey;

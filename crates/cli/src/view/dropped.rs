@@ -1,4 +1,5 @@
-//! `dynamokv keyspace drop`, `clear` and `discard`
+//! The output of `dynamokv keyspace drop`, `clear` and `discard`: what is deleted, and whether that
+//! has finished.
 
 use dynamokv_rpc::pb::KeyspaceSizeResponse;
 use serde::Serialize;

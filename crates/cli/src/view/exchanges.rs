@@ -1,4 +1,4 @@
-//! `dynamokv exchanges`
+//! The output of `dynamokv exchanges`: which replicas differ, as anti-entropy has found.
 
 use std::collections::BTreeMap;
 

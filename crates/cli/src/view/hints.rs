@@ -1,4 +1,4 @@
-//! `dynamokv hints`
+//! The output of `dynamokv hints`: the writes that nodes keep for unreachable replicas.
 
 use dynamokv_rpc::pb::{HintsResponse, Member};
 use serde::Serialize;

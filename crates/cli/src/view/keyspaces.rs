@@ -1,4 +1,4 @@
-//! `dynamokv keyspace`
+//! The output of `dynamokv keyspace`: keyspaces and their settings.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! `dynamokv bench`
+//! The output of `dynamokv bench`: the results of its runs, with a comparison.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! `dynamokv locate`
+//! The output of `dynamokv locate`: the replicas of a key, and each node's copy.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -237,10 +237,10 @@ fn agreed(copies: &[Copy]) -> bool {
 /// Returns whether a node holds a hint whose state no replica has.
 fn has_undelivered_hint(copies: &[Copy]) -> bool {
     let held_by = |is_owner: bool| {
-        let places = copies
+        let of_role = copies
             .iter()
-            .filter(move |place| (place.role == Role::Owner) == is_owner);
-        places.filter_map(|place| place.copy.as_ref())
+            .filter(move |node| (node.role == Role::Owner) == is_owner);
+        of_role.filter_map(|node| node.copy.as_ref())
     };
 
     let mut hints = held_by(false).filter(|held| held.held_for_another);
@@ -285,7 +285,7 @@ impl View for Located {
         text.push_str(&lines(table));
         text.push('\n');
 
-        let mut held = self.copies.iter().filter_map(|place| place.copy.as_ref());
+        let mut held = self.copies.iter().filter_map(|node| node.copy.as_ref());
         let is_missing = held.all(|held| held.state_hash.is_none());
         text.push_str(&if self.agreed && is_missing {
             "no replica has a copy".to_owned()

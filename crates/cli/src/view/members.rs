@@ -1,4 +1,4 @@
-//! `dynamokv members`
+//! The output of `dynamokv members`: the nodes that one node knows, and which are down.
 
 use std::collections::BTreeMap;
 

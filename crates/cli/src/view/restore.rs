@@ -1,4 +1,4 @@
-//! The plan and the account of the restore of a backup.
+//! The output of `dynamokv backup restore`: its plan, and what has become of the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,4 +1,5 @@
-//! `dynamokv ring`
+//! The output of `dynamokv ring`: how partitions are spread over nodes and zones, and the
+//! membership change in progress.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

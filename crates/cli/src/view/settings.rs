@@ -1,4 +1,4 @@
-//! `dynamokv settings`
+//! The output of `dynamokv settings`: the settings of the whole cluster.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! `dynamokv transfers`
+//! The output of `dynamokv transfers`: the data that a membership change copies to each node.
 
 use dynamokv_rpc::pb::{Member, TransfersResponse};
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! `dynamokv workers`
+//! The output of `dynamokv workers`: the progress and errors of background workers.
 
 use dynamokv_rpc::operator::worker_title;
 use dynamokv_rpc::pb::{Member, WorkerStatus};

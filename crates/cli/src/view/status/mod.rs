@@ -1,4 +1,4 @@
-//! `dynamokv status`
+//! The output of `dynamokv status`: the health of one node in detail, or an overview of all nodes.
 
 mod check;
 mod overview;
@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::{Unreachable, by_name, counted, span, split_answers, status_name, status_tone};
 use crate::output::{Ink, Tone, View, lines};
 
+/// The advice for a node that another reports as down, although it has answered this command.
 const PARTITIONED: &str = "both nodes are running, so the network is partitioned: repair the link, and do not remove \
      either node";
 
@@ -20,10 +21,12 @@ const PARTITIONED: &str = "both nodes are running, so the network is partitioned
 pub(crate) struct Statuses {
     nodes: Vec<Status>,
     unreachable: Vec<Unreachable>,
-    /// `None` if a single node was queried, which is then shown in detail.
+    /// The problems of all nodes, sorted into causes and effects. `None` if a single node was
+    /// queried, which is then shown in detail.
     #[serde(skip)]
     diagnosis: Option<Diagnosis>,
-    /// When a feature switch will end the time for a rollback, in milliseconds since the Unix epoch.
+    /// When the features of an upgrade turn on, after which the nodes cannot be rolled back to the
+    /// previous release. In milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     rollback_ends_ms: Option<u64>,
 }
@@ -116,6 +119,7 @@ impl Statuses {
     }
 }
 
+/// Returns the end of the time for a rollback that a live member announces by gossip.
 fn rollback_end_ms(member: &Member) -> Option<u64> {
     let end_s = member
         .details

@@ -1,4 +1,7 @@
-//! `dynamokv status --all`: a row for each node, and the causes of what is wrong.
+//! The output of `dynamokv status --all`: a row for each node, and the causes of what is wrong.
+//!
+//! An *outage* means that a member is down or cut off. A problem is a *symptom* if an outage or a
+//! full node can explain it. All symptoms share one line, so that the causes stand out.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +22,7 @@ impl Statuses {
         let mut rows: Vec<Row> = self.nodes.iter().map(row).collect();
         let missing = self.unreachable.iter();
         rows.extend(missing.map(|node| row_without_answer(node, diagnosis)));
+        // Nodes that have not answered are sorted in among the others, by name.
         rows.sort_by(|one, other| one[0].1.cmp(&other[0].1));
 
         let mut table = ink.table(&COLUMNS);
