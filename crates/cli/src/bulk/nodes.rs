@@ -50,7 +50,8 @@ pub(crate) struct Nodes {
     first: String,
     links: Links,
     waits: Waits,
-    /// Attempts share it. One that follows a timeout has it alone, and so has the whole link.
+    /// Attempts hold this lock shared. An attempt after a timeout holds it exclusively, so that it
+    /// has all the bandwidth.
     turns: RwLock<()>,
 }
 

@@ -193,12 +193,12 @@ async fn a_change_without_response_has_an_unknown_outcome() {
         (Code::FailedPrecondition, 6),
     ] {
         let shell = shell(Some(code)).await;
-        for order in ADMIN_COMMANDS {
-            let ended = shell.run(order).await;
-            assert_eq!(exit(&ended), expected, "{order:?}, {code}: {ended:?}");
+        for command in ADMIN_COMMANDS {
+            let ended = shell.run(command).await;
+            assert_eq!(exit(&ended), expected, "{command:?}, {code}: {ended:?}");
             let message = String::from_utf8(ended.stderr).unwrap();
             let is_unknown = message.contains("may have been applied");
-            assert_eq!(is_unknown, expected == 5, "{order:?}, {code}: {message}");
+            assert_eq!(is_unknown, expected == 5, "{command:?}, {code}: {message}");
         }
     }
 }

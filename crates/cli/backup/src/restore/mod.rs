@@ -198,7 +198,7 @@ impl Restore {
         self.check_account(sent, &outcome)?;
 
         self.additions.restore(cluster).await?;
-        // Otherwise the claims stay, so that the same command continues this restore.
+        // If a retry could restore more, the claims stay, so that it continues this restore.
         if outcome.is_final() {
             self.additions.name_predecessor(cluster).await?;
             claim::end(cluster, self.claims().keys(), "finished").await?;
