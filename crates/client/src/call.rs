@@ -103,7 +103,7 @@ impl<T: Transport> Shared<T> {
         // A caller that leaves must not hold up the others.
         started.open = None;
 
-        // The repeat of a caller without deadlines, such as the Redis port, waits for its earlier
+        // The retry of a caller without deadlines, such as the Redis port, waits for its earlier
         // attempts here. With a short timeout, that caller would then never get an answer.
         let is_short = |timeout: Duration| timeout / 2 < self.config.attempt_timeout;
         if deadline_ms.is_some() || options.timeout.is_some_and(is_short) {
@@ -112,7 +112,7 @@ impl<T: Transport> Shared<T> {
         self.run(started, prepared).await
     }
 
-    /// Begins a request, and gives a repeatable write an idempotency key if it needs one.
+    /// Begins a request, and gives a retryable write an idempotency key if it needs one.
     pub(crate) fn begin(
         &self,
         prepared: &mut Prepared,
@@ -208,7 +208,7 @@ impl<T: Transport> Shared<T> {
         started.end();
 
         match (&mut result, prepared.request.identity()) {
-            // The slot is not used again, so that the caller can repeat or settle the write.
+            // The slot is not used again, so that the caller can retry or settle the write.
             (Err(Error::Unknown(details)), Some(identity)) => {
                 let write = Unresolved::new(identity.idempotency_key.clone(), started.age);
                 details.unresolved = write.map(Box::new);
@@ -311,7 +311,7 @@ impl<T: Transport> Shared<T> {
     ) -> Stamped {
         let mut request = prepared.request.clone();
         if started.operation.is_uncertain() {
-            request.mark_repeated(started.age);
+            request.mark_as_retry(started.age);
         }
 
         if let Some(write) = &mut started.open {

@@ -33,7 +33,7 @@ pub struct Client<T = DefaultTransport> {
     pub(crate) ttl: Option<Duration>,
     pub(crate) keeps_ttl: bool,
     pub(crate) allows_unread: bool,
-    /// Of a handle whose writes are repeats.
+    /// The age of the first attempt, in a handle whose writes are retries.
     pub(crate) retries: Option<Age>,
     pub(crate) resolver: Arc<dyn Resolver>,
 }
@@ -326,7 +326,7 @@ impl<T: Transport> Client<T> {
                 written.after_read(seen.degraded)
             }
             Ok(seen) if seen.degraded => self.delete_unseen(key, &seen).await?,
-            // The first attempt could still delete a later value. The repeat outlasts its deadline.
+            // The first attempt could still delete a later value. The retry outlasts its deadline.
             Ok(seen) if seen.last_writer && self.retries.is_some() => {
                 self.delete_with(key, &seen.context).await?
             }

@@ -124,7 +124,8 @@ impl Prepared {
         }
     }
 
-    /// Returns whether only a key with one value accepts the request, so that any node may get a repeat.
+    /// Returns whether only a key with one value accepts the request, so that any node may get a
+    /// retry.
     pub(crate) fn is_linearizable(&self) -> bool {
         match &self.request {
             Request::Put(put) => put.needs_one_value(),

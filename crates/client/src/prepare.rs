@@ -14,7 +14,7 @@ use crate::{
     Client, Context, Details, Error, Idempotency, NewValue, Result, Transport, Versions, Written,
 };
 
-/// A request with the token of its key, and how it may be repeated.
+/// A request with the token of its key, and how it may be retried.
 #[derive(Debug, Clone)]
 pub(crate) struct Prepared {
     pub(crate) token: Token,
@@ -106,7 +106,7 @@ impl<T: Transport> Client<T> {
         self.prepare_write(token, Request::Delete(delete))
     }
 
-    /// Adds what the handle says about repeats. An automatic idempotency key is added when the
+    /// Adds what the handle says about retries. An automatic idempotency key is added when the
     /// request begins.
     pub(crate) fn prepare_write(&self, token: Token, mut request: Request) -> Prepared {
         let idempotency = &self.options.idempotency;
@@ -114,7 +114,7 @@ impl<T: Transport> Client<T> {
             identity.idempotency_key.clone_from(key);
         }
         if let Some(age) = self.retries {
-            request.mark_repeated(age);
+            request.mark_as_retry(age);
         }
         let retryable = *idempotency != Idempotency::Off;
         Prepared {

@@ -27,7 +27,7 @@ pub(crate) struct Choice {
 /// Chooses the cluster behind the seeds. If they belong to different clusters, that of most seeds
 /// wins, and then that with the most nodes. A cluster that most seeds do not name is passed over if
 /// only one of them is its member, as is a founder that has lost its disk.
-/// Repeats until `config.timeout` has passed, since clients may start before the cluster does.
+/// Retries until `config.timeout` has passed, since clients may start before the cluster does.
 pub(crate) async fn fetch_first<T: Transport>(
     transport: &T,
     seeds: &[String],

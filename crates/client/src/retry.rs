@@ -11,12 +11,12 @@ use crate::budget::Budget;
 use crate::transport::{AttemptError, Cause};
 use crate::{ClientConfig, Details, Error, Reason};
 
-/// Whether a request may be repeated when its outcome is unknown.
+/// Whether a request may be retried when its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// May always be repeated.
+    /// May always be retried.
     Read,
-    /// May be repeated if `retryable`, or if it was not applied.
+    /// May be retried if `retryable`, or if it was not applied.
     Write { retryable: bool },
 }
 
@@ -223,8 +223,8 @@ impl RetryState {
         self.is_retry = true;
     }
 
-    /// Repeats an unknown write at another node, if its key remembers the attempts itself or
-    /// its node is avoided.
+    /// Retries a write with an unknown outcome at another node, if its key remembers the attempts
+    /// itself or its node is avoided.
     pub(crate) fn retry_anywhere(&mut self) {
         self.stays = false;
     }
@@ -345,7 +345,7 @@ impl RetryState {
     }
 }
 
-/// Returns whether the caller must correct the request or its setup. A caller that repeats what is
+/// Returns whether the caller must correct the request or its setup. A caller that retries what is
 /// unknown would never stop if it were not told so.
 fn is_mistaken(failure: &Failure) -> bool {
     matches!(

@@ -1,4 +1,4 @@
-//! Writes with an unknown outcome, which are repeated or settled.
+//! Writes with an unknown outcome, which are retried or settled.
 
 use std::time::Duration;
 
@@ -75,9 +75,9 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Returns the error of a write that was not sent, because of its read. A repeat stays unknown.
+    /// Returns the error of a write that was not sent, because of its read. A retry stays unknown.
     pub(crate) fn unsent(&self, of_read: Error) -> Error {
-        match (of_read, self.repeated_write()) {
+        match (of_read, self.retried_write()) {
             (
                 Error::NotApplied(mut details)
                 | Error::Overloaded(mut details)
@@ -92,10 +92,10 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Ends the delete of a key without values. If it is a repeat, its first attempt may have
+    /// Ends the delete of a key without values. If it is a retry, its first attempt may have
     /// deleted them, or may still delete a later value.
     pub(crate) async fn delete_nothing(&self, key: Bytes) -> Result<Option<Written>> {
-        let Some(write) = self.repeated_write() else {
+        let Some(write) = self.retried_write() else {
             return Ok(None);
         };
         let settled = self.settle(key, write.idempotency_key, write.age.now());
@@ -112,7 +112,7 @@ impl<T: Transport> Client<T> {
         matches!(self.options.idempotency, Idempotency::Key(_))
     }
 
-    fn repeated_write(&self) -> Option<Unresolved> {
+    fn retried_write(&self) -> Option<Unresolved> {
         let (Some(age), Idempotency::Key(key)) = (self.retries, &self.options.idempotency) else {
             return None;
         };
@@ -139,7 +139,7 @@ impl Age {
     }
 }
 
-/// What a repeat of a write needs.
+/// What a retry of a write needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Unresolved {
     pub(crate) idempotency_key: Bytes,
@@ -177,7 +177,7 @@ impl Identity<'_> {
         self.idempotency_key.is_empty() && !self.names_an_attempt()
     }
 
-    /// The age of the first attempt, which is this one unless it is a repeat.
+    /// The age of the first attempt, which is this one unless it is a retry.
     pub(crate) fn age(&self, now: Instant) -> Age {
         let told = self.told_age_ms().map(Duration::from_millis);
         Age::new(told.or((!self.is_retry()).then_some(Duration::ZERO)), now)
@@ -225,7 +225,7 @@ impl Request {
     }
 
     /// Tells the nodes that an earlier attempt may have been applied.
-    pub(crate) fn mark_repeated(&mut self, age: Age) {
+    pub(crate) fn mark_as_retry(&mut self, age: Age) {
         if let Some(identity) = self.identity() {
             *identity.repeated = true;
             if let Some(age_ms) = identity.age_ms {

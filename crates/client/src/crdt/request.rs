@@ -1,4 +1,4 @@
-//! Prepares one request for a counter, set or map, and decides how it may be repeated.
+//! Prepares one request for a counter, set or map, and decides how it may be retried.
 //!
 //! Invariant: an addition or a string is sent again only after a failure that is certain to have had
 //! no effect. It takes no stream, where the failure of another call would leave its outcome unknown.
@@ -16,7 +16,7 @@ use crate::{Idempotency, Options, Result};
 /// Elements that a node writes in one round.
 const ROUND_ELEMENTS: usize = 64;
 
-/// Decides how a request may be repeated and hedged.
+/// Decides how a request may be retried and hedged.
 pub(crate) fn prepare(token: Token, message: pb::CrdtRequest, options: &mut Options) -> Prepared {
     // Counting is slow at every node, so a hedge would only double its cost.
     options.hedge &= !matches!(message.action, Some(Action::Size(_)));

@@ -43,7 +43,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     /// For any failures at any times: the request ends in time, stays within its attempts, is only
-    /// repeated if that is safe, and reports "not applied" only if that is true.
+    /// retried if that is safe, and reports "not applied" only if that is true.
     #[test]
     fn any_failures_end_in_time_with_a_true_outcome(
         kind in kinds(),
@@ -243,7 +243,7 @@ fn a_request_moves_to_another_node_once_without_budget() {
 #[test]
 fn only_a_final_refusal_ends_the_uncertainty() {
     use ErrorKind::{Invalid, Precondition, Unknown};
-    // The refusal, and the error after a lost attempt and for a caller's repeat.
+    // The refusal, and the error after a lost attempt and for a caller's retry.
     for (kind, reason, after_loss, of_retry) in [
         (Precondition, Reason::Settled, Precondition, Precondition),
         (

@@ -68,14 +68,14 @@ async fn a_counter_keeps_its_bounds_and_the_ttl_of_its_first_increment() {
 async fn a_repeat_is_applied_once_whatever_was_lost() {
     let (_nodes, client, losses) = linearizable().await;
     learn_clock(&client).await;
-    for (loss, repeated, sum) in [(Loss::Response, 1, 201), (Loss::Request, 402, 402)] {
+    for (loss, retried, sum) in [(Loss::Response, 1, 201), (Loss::Request, 402, 402)] {
         losses.next_write(loss);
         let error = add(&client, 1).await.unwrap_err();
         for _ in 0..20 {
             add(&client, 10).await.unwrap();
         }
         let again = client.repeat_of(&error).unwrap();
-        assert_eq!(add(&again, 1).await, Ok(repeated), "{loss:?}");
+        assert_eq!(add(&again, 1).await, Ok(retried), "{loss:?}");
         assert_eq!(add(&client, 0).await, Ok(sum), "{loss:?}");
     }
     losses.next_write(Loss::Response);

@@ -154,7 +154,7 @@ impl Cluster {
         })?
     }
 
-    /// Sends an admin command to a member of the ring. It is not repeated at another, since it may
+    /// Sends an admin command to a member of the ring. It is not retried at another, since it may
     /// have been applied.
     pub(crate) async fn order<A, F>(
         &self,

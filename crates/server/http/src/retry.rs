@@ -1,4 +1,4 @@
-//! What a caller needs to repeat or settle a write whose outcome is unknown.
+//! What a caller needs to retry or settle a write whose outcome is unknown.
 
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ pub struct Config {
     /// Greatest number of requests that the store has in progress. Pipelines take a quarter of it
     /// at most, beside one request for each connection.
     pub in_flight_max: usize,
-    /// The timeout of the store. A command is repeated for twice as long.
+    /// The timeout of the store. A command is retried for twice as long.
     pub timeout: Duration,
     /// Greatest value in bytes. It bounds the commands for one key, with room for their other words.
     pub value_bytes_max: usize,

@@ -1,4 +1,4 @@
-//! The keyspace of a connection: sends its requests, and repeats them while that can help.
+//! The keyspace of a connection: sends its requests, and retries them while that can help.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) database: &'a Database,
     pub(crate) arrival: &'a Arrival,
     pub(crate) protocol: Protocol,
-    /// Whether the last request was repeated in vain. The next ones are then refused sooner, or a
+    /// Whether the last request was retried in vain. The next ones are then refused sooner, or a
     /// pipeline would take minutes to fail.
     pub(crate) is_failing: &'a AtomicBool,
     /// How many keys of a snapshot are read together.
@@ -142,7 +142,7 @@ impl<'a> Keyspace<'a> {
     ///
     /// After a stall no attempt at a write begins or goes on. One that may have been applied is
     /// settled instead: the store returns its answer, or promises that it never will be applied.
-    /// Counters, sets and maps cannot settle a write, and no addition or string is repeated.
+    /// Counters, sets and maps cannot settle a write, and no addition or string is retried.
     pub(crate) fn retry(&self, request: Request) -> impl Future<Output = Result<Response, Fault>> {
         self.resume(request, Instant::now(), None)
     }
@@ -241,7 +241,7 @@ impl<'a> Keyspace<'a> {
         outcome
     }
 
-    /// Returns for how long a request is repeated after such a failure; `None` if that cannot help.
+    /// Returns for how long a request is retried after such a failure; `None` if that cannot help.
     fn retry_timeout(&self, failure: &Failure, is_in_doubt: bool) -> Option<Duration> {
         use ErrorKind::{Internal, NotApplied, Overloaded, Unknown};
         use Reason::{DiskFull, FeatureOff, Forgotten, MemoryFull, RateQuota};

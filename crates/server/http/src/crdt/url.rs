@@ -25,7 +25,7 @@ struct Route(Option<Kind>, MethodFilter, &'static [&'static str]);
 const COMMON: &[&str] = &["key", "mode", "timeout_ms"];
 const EXPIRY: &[&str] = &["ttl_ms", "persist", "repeated", "age_ms", "w"];
 
-/// An addition is a `POST`, since proxies and libraries repeat the other methods.
+/// An addition is a `POST`, since proxies and libraries retry the other methods.
 #[rustfmt::skip]
 const ROUTES: &[Route] = &[
     Route(None, MethodFilter::GET, &["r"]),

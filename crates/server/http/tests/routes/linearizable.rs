@@ -1,4 +1,4 @@
-//! Increments, repeats and settling, with a store whose answers the test dictates.
+//! Increments, retries and settling, with a store whose answers the test dictates.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

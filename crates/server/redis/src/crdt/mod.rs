@@ -1,7 +1,7 @@
 //! Commands in a keyspace with siblings, where keys are strings, counters, sets and maps.
 //!
 //! Each command becomes requests for [elements](Elements), which follow each other. So each has its
-//! own outcome, and every layer can tell an addition, which it must not repeat, from the writes
+//! own outcome, and every layer can tell an addition, which it must not retry, from the writes
 //! that it may. Only a pipeline sends programs there, and only to [read strings](reads_string).
 
 mod cursors;
