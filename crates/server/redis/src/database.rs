@@ -25,7 +25,7 @@ pub(crate) struct Database {
     is_confirmed: AtomicBool,
     /// What that node has said. Until then it is `true`.
     keeps_siblings: AtomicBool,
-    /// The facts that were last asked for, and when.
+    /// The keyspace info that was last fetched, and when.
     recent: Mutex<Option<(Instant, KeyspaceInfo)>>,
 }
 
@@ -145,7 +145,7 @@ impl Keyspace<'_> {
         Ok(())
     }
 
-    /// Returns the facts of the keyspace, without a request if they were just asked for.
+    /// Returns the keyspace info, without a request if it was just fetched.
     pub(crate) async fn recent_keyspace_info(&self) -> Result<KeyspaceInfo, Fault> {
         if let Some((asked, keyspace_info)) = &*self.database.recent.lock()
             && asked.elapsed() < KEYSPACE_INFO_HOLD

@@ -85,7 +85,7 @@ fn of_process(front: &FrontEnd) -> Vec<(&'static str, String)> {
 
 /// Returns a line for each database that has keys.
 async fn sizes(keyspace: Keyspace<'_>) -> Option<String> {
-    // The inquiry would be refused, and audited.
+    // The keyspace query would be refused, and audited.
     if !keyspace.access.can_read_in(keyspace.name) {
         return None;
     }

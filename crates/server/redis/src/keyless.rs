@@ -24,7 +24,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) type Reports = Mutex<BTreeMap<(String, String), (Instant, Option<KeyspaceInfo>)>>;
 
 impl Keyspace<'_> {
-    /// Sends an inquiry, which needs the role `read` for some keys.
+    /// Sends a keyspace query, which needs the role `read` for some keys.
     pub(crate) async fn ask(&self, keyspace_query: KeyspaceQuery) -> Result<KeyspaceInfo, Fault> {
         let mut get = Get::default();
         get.program = program_of(keyspace_query);

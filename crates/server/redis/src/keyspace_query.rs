@@ -1,7 +1,8 @@
-//! What a front end asks a node about a keyspace: the program of a request without a key.
+//! Keyspace queries: requests for the settings and sizes of keyspaces, from a front end to a node.
 //!
-//! Only nodes know roles, quotas and the catalog. So a command that needs no stored value passes
-//! them by an inquiry, in the same way at a node and at a gateway.
+//! A query travels as the program of a request without a key. Only nodes know roles, quotas and the
+//! catalog. So a command that needs no stored value is checked against them by a keyspace query, in
+//! the same way at a node and at a gateway.
 
 use bytes::Bytes;
 use dynamokv_api::command;
@@ -15,7 +16,7 @@ const KEYSPACE_QUERY_BYTES_MAX: usize = 66 << 10;
 /// The request. Its tags differ from those of a program.
 #[derive(Clone, PartialEq, Message)]
 pub struct KeyspaceQuery {
-    /// Tells an inquiry from a program for the empty key, which an earlier gateway passes on.
+    /// Tells a keyspace query from a program for the empty key, which an earlier gateway passes on.
     #[prost(bool, tag = "9")]
     pub(crate) is_keyspace_query: bool,
     /// The number of commands that count against the request quota.
@@ -46,7 +47,7 @@ impl KeyspaceQuery {
         self.encode_to_vec().into()
     }
 
-    /// Returns `None` if the program is no inquiry.
+    /// Returns `None` if the program is not a keyspace query.
     pub fn from_program(program: &Bytes) -> Option<Self> {
         if program.len() > KEYSPACE_QUERY_BYTES_MAX {
             return None;
@@ -62,7 +63,7 @@ pub fn is_validation(request: &Request) -> bool {
     matches!(&request.operation, Operation::Get(get) if Outline::of(&get.program).is_validation())
 }
 
-/// The answer to an [`KeyspaceQuery`].
+/// The answer to a [`KeyspaceQuery`].
 #[derive(Clone, PartialEq, Message)]
 pub struct KeyspaceInfo {
     /// Whether the keyspace has the name of a database, and was not created as one.

@@ -1,4 +1,5 @@
-//! The facts that nodes of 0.1.1 send only as text, since an error of Redis has no fields.
+//! Recognizes errors by their text. Nodes of 0.1.1 send no more than that, since an error of Redis
+//! has no fields.
 
 use dynamokv_redis_core::Reply;
 

@@ -35,7 +35,8 @@ pub struct FrontEnd {
     pub(crate) connection_limit: Option<Limit>,
     pub(crate) reports: Reports,
     /// Whether a new connection takes the keyspace `redis` for one that runs programs, and so saves
-    /// an inquiry. A [`Server`] waits until a node has said so; the store of a caller may answer none.
+    /// a keyspace query. A [`Server`] waits until a node has said so; the store of a caller may
+    /// answer none.
     pub(crate) presumes_programs: AtomicBool,
     pub(crate) cursors: Cursors,
     pub(crate) passes: Passes,

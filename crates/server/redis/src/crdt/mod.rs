@@ -127,7 +127,7 @@ impl Keyspace<'_> {
 
     /// Refuses a write unless an operator has accepted what commands mean with siblings.
     async fn check_writable(&self) -> Result<(), Fault> {
-        // A refusal rests on new facts, since the setting may just have been made.
+        // A refusal rests on fresh keyspace info, since the setting may just have been made.
         if !self.recent_keyspace_info().await?.refuses_writes
             || !self.admit(0).await?.refuses_writes
         {
