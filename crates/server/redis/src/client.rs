@@ -125,7 +125,7 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Runs an order, or adds it to the open transaction. Returns its encoded reply.
+    /// Runs a command, or adds it to the open transaction. Returns its encoded reply.
     pub(crate) async fn take(
         &mut self,
         parsed: Result<ParsedCommand, Reply>,
@@ -148,7 +148,7 @@ impl<'a> Client<'a> {
         Ok(reply.encoded(self.protocol))
     }
 
-    /// Runs an order, and returns its encoded reply.
+    /// Runs a command, and returns its encoded reply.
     pub(crate) async fn run(
         &mut self,
         parsed: ParsedCommand,

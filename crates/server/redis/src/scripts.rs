@@ -93,8 +93,8 @@ impl Cache {
 }
 
 impl Keyspace<'_> {
-    /// Turns `EVALSHA` into `EVAL`, and remembers the script of that. Returns other orders as they
-    /// are. A caller without a role neither reaches the compiler nor learns what is loaded.
+    /// Turns `EVALSHA` into `EVAL`, and remembers the script of that. Returns other commands as
+    /// they are. A caller without a role neither reaches the compiler nor learns what is loaded.
     pub(crate) async fn resolve(&self, parsed: ParsedCommand) -> Result<ParsedCommand, Fault> {
         let scripts = &self.front.scripts;
         match parsed {

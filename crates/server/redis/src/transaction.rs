@@ -17,23 +17,23 @@ use crate::parsed_command::{ParsedCommand, Verb};
 use crate::several::{Named, can_run};
 use crate::{crdt, heavy, snapshot};
 
-/// The orders since `MULTI`.
+/// The commands since `MULTI`.
 #[derive(Default)]
 pub(crate) struct Transaction {
     /// An error is that of a script, which Redis reports only at `EXEC`.
     commands: Vec<Result<ParsedCommand, Reply>>,
     bytes: usize,
     has_failed: bool,
-    /// The error for all further orders, after one that Redis would have queued. A library may raise
-    /// it without ending the transaction, and then take each `QUEUED` for a success.
+    /// The error for all further commands, after one that Redis would have queued. A library may
+    /// raise it without ending the transaction, and then take each `QUEUED` for a success.
     lasting_error: Option<Reply>,
-    /// Why it was discarded between two orders, which only `EXEC` can tell.
+    /// Why it was discarded between two commands, which only `EXEC` can tell.
     refusal: Option<dynamokv_serve::Error>,
     /// A key that it names or watches; the empty one only if there is no other.
     key: Option<Bytes>,
-    /// Whether an order uses another key, or all keys.
+    /// Whether a command uses another key, or all keys.
     has_other_keys: bool,
-    /// Whether an order cannot be part of a snapshot.
+    /// Whether a command cannot be part of a snapshot.
     needs_steps: bool,
     /// What the store has told of the keyspace, once there were several keys.
     rules: Option<Answer>,
@@ -64,12 +64,12 @@ impl Transaction {
         transaction
     }
 
-    /// The memory of the orders.
+    /// The memory of the commands.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Drops the orders, since the memory budget has no room for them.
+    /// Drops the commands, since the memory budget has no room for them.
     pub(crate) fn refuse(&mut self, error: dynamokv_serve::Error) {
         *self = Self {
             has_failed: true,
@@ -168,7 +168,7 @@ impl Transaction {
         }
     }
 
-    /// Fails if the orders so far have several keys, and no way to run.
+    /// Fails if the commands so far have several keys, and no way to run.
     async fn check_keys(&mut self, keyspace: Keyspace<'_>, watches: bool) -> Result<(), Fault> {
         let Some(key) = self.key.as_ref().filter(|_| self.has_other_keys) else {
             return Ok(());
@@ -261,7 +261,7 @@ impl Client<'_> {
         Ok(Reply::OK)
     }
 
-    /// Takes an order while a transaction is open.
+    /// Takes a command while a transaction is open.
     pub(crate) async fn continue_transaction(
         &mut self,
         parsed: Result<ParsedCommand, Reply>,
