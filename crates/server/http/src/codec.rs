@@ -76,7 +76,7 @@ impl Codec for Http {
                 response = watch.response => Some(response),
                 closed = stream.closed() => return closed,
             };
-            stream.put_back(&watch.fallback);
+            stream.put_back(&watch.placeholder);
         }
     }
 }
@@ -86,7 +86,7 @@ const OPEN: [&str; 4] = ["/livez", "/readyz", "/rolloutz", "/openapi.json"];
 
 impl Http {
     /// Serves until the connection ends, or can be [parked](parking) for the returned watch. `due`
-    /// is the response to the first request, if that is the fallback for a watch.
+    /// is the response to the first request, if that is the placeholder for a watch.
     async fn serve_requests(
         &self,
         stream: &mut Stream<impl Connection>,
@@ -108,7 +108,7 @@ impl Http {
                 parking::detach(&mut request);
                 let body = request.body().clone();
                 let watch = Waiting {
-                    fallback: parking::fallback(&request),
+                    placeholder: parking::placeholder(&request),
                     response: respond(request).boxed(),
                 };
                 parking.offer(watch, body).boxed().left_future()
@@ -124,7 +124,7 @@ impl Http {
             .keep_alive(session.stopping().now_or_never().is_none())
             .serve_connection(TokioIo::new(stream), requests);
 
-        // Hyper must read the fallback before a stop, which closes an idle connection at once.
+        // Hyper must read the placeholder before a stop, which closes an idle connection at once.
         if is_resumed && let Poll::Ready(ended) = poll!(&mut connection) {
             return ended.map(|()| None).map_err(io::Error::other);
         }

@@ -2,8 +2,8 @@
 //!
 //! Hyper keeps two buffers of 8 KiB for each connection, and most watchers wait for minutes. So a
 //! *parked* connection is only its socket and the future of its response. When the response is
-//! ready, a new instance of hyper reads a short fallback for the request, and sends the response to
-//! that. The client sees no difference.
+//! ready, a new instance of hyper reads a short placeholder for the request, and sends the response
+//! to that. The client sees no difference.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -26,8 +26,9 @@ const PARK_AFTER: Duration = Duration::from_millis(20);
 /// A watch that waits.
 pub(crate) struct Waiting {
     pub(crate) response: BoxFuture<'static, Response>,
-    /// A request with all that decides how the response is sent.
-    pub(crate) fallback: Vec<u8>,
+    /// A minimal request that hyper reads when it resumes. It has the method, version and
+    /// `connection` headers of the watch, which decide how the response is sent.
+    pub(crate) placeholder: Vec<u8>,
 }
 
 /// Passes a waiting watch from hyper's service to the owner of the connection, in the same task.
@@ -60,8 +61,8 @@ impl Parking {
     }
 }
 
-/// Returns the [fallback](Waiting::fallback) for a request.
-pub(crate) fn fallback<B>(request: &Request<B>) -> Vec<u8> {
+/// Returns the [placeholder](Waiting::placeholder) for a request.
+pub(crate) fn placeholder<B>(request: &Request<B>) -> Vec<u8> {
     let mut head = format!("{} / {:?}\r\n", request.method(), request.version()).into_bytes();
     for value in request.headers().get_all(CONNECTION) {
         head.extend([b"connection: ", value.as_bytes(), b"\r\n"].concat());
