@@ -289,8 +289,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let grpc = Grpc::new(Duration::from_secs(1), 1_000);
-        let question = pb::TopologyRequest::default();
-        let asked = grpc.topology(&address, question, Duration::from_secs(1));
+        let request = pb::TopologyRequest::default();
+        let asked = grpc.topology(&address, request, Duration::from_secs(1));
         let server = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             // An empty SETTINGS frame, and no response.

@@ -225,7 +225,7 @@ fn reply_to(node: NodeId, call: pb::Call) -> pb::Reply {
 }
 
 /// Returns settings for tests in real time, with which a slow machine causes no further request.
-pub(crate) fn patient() -> ClientConfig {
+pub(crate) fn long_timeouts() -> ClientConfig {
     let minute = Duration::from_secs(60);
     ClientConfig {
         timeout: minute,

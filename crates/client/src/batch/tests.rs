@@ -5,7 +5,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::*;
-use crate::testing::{Behavior, Fake, patient};
+use crate::testing::{Behavior, Fake, long_timeouts};
 use crate::{ClientConfig, Error, Idempotency, Options, Outcome};
 
 /// The fake returns the key of the request as its context.
@@ -121,7 +121,7 @@ async fn a_pipeline_batches_operations_and_matches_results() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn operations_that_follow_one_response_share_a_message() {
     let fake = Fake::new(3);
-    let client = fake.client(patient()).await;
+    let client = fake.client(long_timeouts()).await;
     let pipeline = client.pipeline(100);
     let one_after_the_other = |number: usize| {
         let pipeline = pipeline.clone();

@@ -11,7 +11,7 @@ use dynamokv_security::{Caller, Guard, Need, TlsMode};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::testing::{Behavior, Fake, patient, topology_message};
+use crate::testing::{Behavior, Fake, long_timeouts, topology_message};
 use crate::transport::Cause;
 use crate::{Client, ClientConfig, Context, Error, Idempotency, Options, Outcome, Written};
 
@@ -362,7 +362,7 @@ async fn connecting_needs_one_seed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn only_calls_of_the_same_moment_share_messages() {
     let fake = Fake::new(3);
-    let client = fake.client(patient()).await;
+    let client = fake.client(long_timeouts()).await;
     let messages = || fake.messages.load(Ordering::Relaxed);
     for number in 0..10 {
         client.get(format!("key {number}")).await.unwrap();

@@ -87,7 +87,9 @@ async fn a_lock_outlives_its_ttl_although_renewals_are_unknown() {
 #[tokio::test(start_paused = true)]
 async fn a_holder_that_is_cut_off_knows_it_before_a_rival_has_the_lock() {
     let (nodes, client, losses) = linearizable().await;
-    let other = crate::patient(&nodes).await.in_keyspace("locks");
+    let other = crate::long_timeout_client(&nodes)
+        .await
+        .in_keyspace("locks");
     let began = Instant::now();
     let ttl = Duration::from_secs(1);
     let first = acquire(&client, ttl).await;

@@ -128,7 +128,7 @@ impl Transport for Lossy {
     }
 }
 
-/// Returns a patient client.
+/// Returns a client with long timeouts.
 pub(crate) async fn connect(nodes: &[TestNode]) -> (Client<Lossy>, Losses) {
     let config = ClientConfig {
         timeout: TIMEOUT,
@@ -148,7 +148,7 @@ pub(crate) async fn connect_with(
     (client.await.unwrap(), losses)
 }
 
-/// Starts three nodes, and returns a patient client of a linearizable keyspace.
+/// Starts three nodes, and returns a client of a linearizable keyspace, with long timeouts.
 pub(crate) async fn linearizable() -> (Vec<TestNode>, Client<Lossy>, Losses) {
     let nodes = cluster(3).await;
     set_keyspace(&nodes, "locks", "linearizable").await;

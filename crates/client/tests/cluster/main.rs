@@ -234,7 +234,7 @@ async fn the_ring_is_followed_when_nodes_come_and_the_seed_goes() {
 }
 
 /// A client for tests that are not about time: a busy machine is no failure.
-async fn patient<'a>(nodes: impl IntoIterator<Item = &'a TestNode>) -> Client {
+async fn long_timeout_client<'a>(nodes: impl IntoIterator<Item = &'a TestNode>) -> Client {
     let config = ClientConfig {
         timeout: TIMEOUT,
         attempt_timeout: TIMEOUT / 4,
@@ -247,7 +247,7 @@ async fn patient<'a>(nodes: impl IntoIterator<Item = &'a TestNode>) -> Client {
 #[tokio::test(start_paused = true)]
 async fn all_keys_are_listed_once_whoever_is_asked_and_deleted_ones_are_not() {
     let nodes = cluster(5).await;
-    let client = patient([&nodes[0]]).await;
+    let client = long_timeout_client([&nodes[0]]).await;
     let names: BTreeSet<String> = (0..300).map(|number| format!("key {number:03}")).collect();
     let put = |name: &String| Operation::put(name.clone(), "v", Context::new());
     for done in client.batch(names.iter().map(put)).await {
@@ -338,7 +338,7 @@ async fn long_keys_are_listed_in_messages_that_every_client_reads() {
 #[tokio::test(start_paused = true)]
 async fn keys_are_listed_while_a_node_is_down() {
     let mut nodes = cluster(4).await;
-    let client = patient(&nodes).await;
+    let client = long_timeout_client(&nodes).await;
     for number in 0..50 {
         client.put(format!("before {number}"), "v").await.unwrap();
     }
@@ -361,7 +361,7 @@ fn text(key: &Bytes) -> String {
 async fn a_pipeline_survives_a_node_that_dies() {
     let keys = by_tier(160, 600);
     let mut nodes = cluster(4).await;
-    let client = patient(&nodes).await;
+    let client = long_timeout_client(&nodes).await;
     let pipeline = client.pipeline(64);
     let mut results = FuturesUnordered::new();
     for number in 0..keys {

@@ -30,11 +30,11 @@ async fn a_large_value_gets_over_a_slow_line_in_the_time_that_the_caller_gives()
     let node = TestNode::start(config).await;
     assert!(node.running().wait_until_stable(TIMEOUT).await);
 
-    let patient = ClientConfig {
+    let long_timeout = ClientConfig {
         timeout: TIMEOUT,
         ..ClientConfig::default()
     };
-    let client = network::connect_with(patient, [address]);
+    let client = network::connect_with(long_timeout, [address]);
     let client = client.await.unwrap();
     // Longer on its way than an attempt with little to send may take.
     let value = vec![7; 3_000_000];

@@ -13,7 +13,7 @@ use dynamokv_testkit::{TIMEOUT, cluster, eventually, network};
 use futures_util::FutureExt;
 use tokio::time::timeout;
 
-use crate::{lossy, patient};
+use crate::{long_timeout_client, lossy};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -30,7 +30,7 @@ async fn await_values(watch: &mut Watch<Versions>, expected: &[&str]) {
 #[tokio::test(start_paused = true)]
 async fn a_watch_outlasts_the_stop_of_each_node_and_of_all() {
     let mut nodes = cluster(3).await;
-    let client = patient(&nodes).await;
+    let client = long_timeout_client(&nodes).await;
     let mut watch = client.watch("theme");
     await_values(&mut watch, &[]).await;
 
@@ -69,7 +69,7 @@ async fn a_watch_outlasts_the_stop_of_each_node_and_of_all() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_ends_after_an_error_that_no_retry_corrects() {
     let nodes = cluster(3).await;
-    let mut invalid = patient(&nodes).await.watch("");
+    let mut invalid = long_timeout_client(&nodes).await.watch("");
     assert!(matches!(invalid.next().await, Some(Err(Error::Invalid(_)))));
     assert!(invalid.next().await.is_none());
 }
@@ -77,7 +77,7 @@ async fn a_watch_ends_after_an_error_that_no_retry_corrects() {
 #[tokio::test(start_paused = true)]
 async fn a_standby_tells_a_rival_from_an_outage_and_waits_through_both() {
     let (mut nodes, _, _) = lossy::linearizable().await;
-    let client = patient(&nodes).await.in_keyspace("locks");
+    let client = long_timeout_client(&nodes).await.in_keyspace("locks");
     let hasty = client.with(Options {
         timeout: Some(Duration::from_millis(100)),
         ..Options::default()

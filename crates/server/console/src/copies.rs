@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use crate::cluster::method;
 use crate::{Cluster, Error};
 
-/// Returns the place of a key on the ring, and the copy of each owner and of each fallback that has
-/// one. Unlike a read, this repairs none.
+/// Returns the location of a key on the ring, and the copy of each replica and of each fallback
+/// that has one. Unlike a read, this repairs none.
 pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Result<Value, Error> {
     let locate = Some(pb::KeyLocator {
         keyspace: request.keyspace.clone(),
@@ -22,15 +22,15 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
         cluster.ask_any(pb::RingRequest { locate }, method!(AdminClient::ring)),
         cluster.members(),
     );
-    let place = ring?.location.unwrap_or_default();
+    let location = ring?.location.unwrap_or_default();
     let members = members?;
 
     let roles = [
-        ("owner", &place.owners[..]),
-        ("next owner", &place.next_owners),
+        ("owner", &location.owners[..]),
+        ("next owner", &location.next_owners),
         (
             "fallback",
-            &place.fallbacks[..place.fallbacks.len().min(2 * place.owners.len())],
+            &location.fallbacks[..location.fallbacks.len().min(2 * location.owners.len())],
         ),
     ];
     let mut asked = Vec::<Member>::new();
@@ -77,7 +77,7 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
         }));
     }
 
-    Ok(json!({"token": place.token, "partition": place.partition, "copies": copies}))
+    Ok(json!({"token": location.token, "partition": location.partition, "copies": copies}))
 }
 
 /// Returns whether the other copy has seen a write that this one has not.

@@ -210,9 +210,9 @@ fn running<'a>(
 /// Nodes notice a cut one by one. So a side counts only once all its nodes agree, and a minority
 /// only if no node reaches more members.
 fn cut_off<'a>(reports: &'a [Report<'a>]) -> BTreeSet<&'a str> {
-    let witnesses = running(reports).filter(|(member, _)| member.in_ring);
-    let ids = BTreeSet::from_iter(witnesses.clone().map(|(member, _)| member.node.as_str()));
-    let missed = witnesses.map(|(member, answer)| {
+    let observers = running(reports).filter(|(member, _)| member.in_ring);
+    let ids = BTreeSet::from_iter(observers.clone().map(|(member, _)| member.node.as_str()));
+    let missed = observers.map(|(member, answer)| {
         let down = answer
             .problems
             .iter()
@@ -273,7 +273,7 @@ fn unreached<'a>(reports: &'a [Report<'a>], states: &States) -> Vec<Problem> {
     all
 }
 
-/// Returns the ids of the nodes that refuse writes for lack of room.
+/// Returns the ids of the nodes that refuse writes for lack of free space.
 fn full<'a>(reports: &'a [Report<'a>]) -> Vec<&'a str> {
     let is_full = |problem: &pb::Problem| FULL.contains(&problem.kind.as_str());
     let full = answers(reports).filter(|(_, answer)| answer.problems.iter().any(is_full));

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::cluster::{method, split};
 use crate::{Cluster, Error, Silent};
 
-const WITNESSES_MAX: usize = 8;
+const SEEN_BY_MAX: usize = 8;
 
 /// Something that has happened in the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -106,7 +106,7 @@ pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
                 earlier.seen_by.extend(event.seen_by);
                 earlier.seen_by.sort();
                 earlier.seen_by.dedup();
-                earlier.seen_by.truncate(WITNESSES_MAX);
+                earlier.seen_by.truncate(SEEN_BY_MAX);
             }
             _ => {
                 last.insert(state, merged.len());

@@ -10,7 +10,7 @@ use crate::Cluster;
 use crate::cluster::method;
 
 impl Cluster {
-    /// Returns the members that lack room for their shares. One that does not report its free space
+    /// Returns the members that lack the free space for their shares. One that does not report it
     /// is left out.
     #[doc(hidden)]
     pub async fn shortages(&self, members: &[Member], shares: &[PlannedShare]) -> Vec<Shortage> {

@@ -23,7 +23,7 @@ pub fn of(topology: pb::Topology) -> Option<PartitionRing> {
         .filter(|ring| ring.fingerprint() == topology.fingerprint)
 }
 
-/// Returns the owners of evenly spread partitions, each by its place in `members`.
+/// Returns the owners of evenly spread partitions, each by its index in `members`.
 pub(crate) fn arcs(ring: &PartitionRing, members: &[pb::Member]) -> Vec<Vec<usize>> {
     let place = |(at, member): (usize, &pb::Member)| Some((member.node.parse().ok()?, at));
     let places: HashMap<NodeId, usize> = members.iter().enumerate().filter_map(place).collect();

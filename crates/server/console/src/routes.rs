@@ -311,7 +311,7 @@ async fn preview(State(shared): With, Query(planned): Query<Planned>) -> Answer 
         .await?;
     let survival = cluster.ask_any(Some(request), operator::survival).await?;
 
-    // A change in progress has used a part of the room that it needs.
+    // A change in progress has used a part of the free space that it needs.
     if !is_in_progress {
         let shortages = cluster
             .shortages(&cluster.members().await?, &of.nodes)

@@ -18,8 +18,8 @@ impl Keyspace<'_> {
 
     /// Returns the types of a key with its expiry and the clock.
     pub(super) async fn describe(&self, key: &Bytes) -> Result<Elements, Fault> {
-        let question = Crdt::new(None, Action::Kinds);
-        self.send(key.clone(), question.into()).await
+        let request = Crdt::new(None, Action::Kinds);
+        self.send(key.clone(), request.into()).await
     }
 }
 
