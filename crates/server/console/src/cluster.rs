@@ -156,7 +156,7 @@ impl Cluster {
 
     /// Sends an admin command to a member of the ring. It is not retried at another, since it may
     /// have been applied.
-    pub(crate) async fn order<A, F>(
+    pub(crate) async fn send_admin_command<A, F>(
         &self,
         members: &[Member],
         command: pb::ControlCall,

@@ -355,7 +355,7 @@ async fn cancel(
     let members = shared.cluster.members().await?;
     let cancelled = shared
         .cluster
-        .order(&members, call, operator::cancel)
+        .send_admin_command(&members, call, operator::cancel)
         .await?;
     Ok(Json(json!({
         "withdrawn": Vec::from_iter(cancelled.withdrawn.iter().map(|request| &request.what)),
