@@ -1,4 +1,8 @@
 //! Runs one request: connects its [`RetryState`] with the transport and the clock.
+//!
+//! An *attempt* sends the request to one node. A *hedge* is a second attempt of a read, sent while
+//! the first one is still unanswered. A *ticket* is the automatic idempotency key of a write. Its
+//! *slot* is reused by a later write once the outcome is known.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +47,10 @@ pub(crate) struct Started {
     /// The id of the cluster that all attempts are meant for.
     pub(crate) cluster: u64,
     deadlines: Deadlines,
-    /// `None` if its cancellation needs no note.
+    /// Records a [cancellation](crate::cancelled) if the request is dropped. `None` if later writes
+    /// need not wait for this request.
     open: Option<OpenWrite>,
+    /// The time since the first attempt.
     age: Age,
     kind: Kind,
     /// A write that has succeeded is never sent again, even if the read before it was degraded.
@@ -126,6 +132,7 @@ impl<T: Transport> Shared<T> {
         if let Some(identity) = prepared.request.identity() {
             age = identity.age(now);
             is_retry = identity.is_retry();
+            // Without an idempotency key, a retry could apply the write twice.
             if kind == (Kind::Write { retryable: true }) && identity.needs_key() {
                 *identity.idempotency_key = ticket.insert(self.slots.take()).key();
             } else if identity.idempotency_key.is_empty() {
@@ -141,7 +148,7 @@ impl<T: Transport> Shared<T> {
         state.retries.earn();
         // This client may reach both sides of a partition. Its reads then go where its writes do.
         let follows_writes = may_be_partitioned(state.degraded_at, now)
-            || matches!(&prepared.request, Request::Crdt(read) if crdt::takes_turn(read));
+            || matches!(&prepared.request, Request::Crdt(read) if crdt::reads_several_elements(read));
         let mut hedge_after = None;
         if kind == Kind::Read {
             state.hedges.earn();
@@ -153,7 +160,8 @@ impl<T: Transport> Shared<T> {
         let timeout = options.timeout.unwrap_or(self.config.timeout);
         let seed = state.random.u64(..);
         let random = state.random.u64(..);
-        // The writes of a key go to one owner of the zone, which saves a linearizable key a round trip.
+        // The writes of a key go to one replica in the zone, which saves a linearizable key a round
+        // trip.
         let random = if kind != Kind::Read || follows_writes {
             prepared.token.0
         } else {
@@ -201,7 +209,8 @@ impl<T: Transport> Shared<T> {
         mut prepared: Prepared,
     ) -> Result<Completed> {
         let mut result = self.attempt_all(&mut started, &prepared).await;
-        // The caller may simply remove again, and then write.
+        // The caller may remove again, and then write. No attempt of this call may begin after
+        // that.
         if result.is_err() && prepared.request.is_removal() {
             started.deadlines.outlast_unknown().await;
         }
@@ -225,6 +234,7 @@ impl<T: Transport> Shared<T> {
         }
     }
 
+    /// Sends the attempts that the retry state asks for, until one succeeds or the request fails.
     async fn attempt_all(
         self: &Arc<Self>,
         started: &mut Started,
@@ -275,6 +285,7 @@ impl<T: Transport> Shared<T> {
                     continue;
                 }
             };
+            // The loop also wakes for the two checks of a slow node at its top.
             let until = slow_at
                 .into_iter()
                 .chain(check_at)
@@ -285,7 +296,7 @@ impl<T: Transport> Shared<T> {
             };
             awaited.take_if(|(awaited, _)| *awaited == node);
             match result {
-                // The message of a range has no mode. The next node may reach more owners.
+                // The message of a range has no mode. The next node may reach more replicas.
                 Ok(received) if received.marks.degraded && started.is_strict_read => {
                     let failure = too_few_replicas("and the range is strict");
                     self.failed(started, node, AttemptError::said(failure, None));
@@ -540,6 +551,7 @@ impl<T: Transport> Shared<T> {
             self.note_foreign(node, true);
         }
         self.note_failure(node, failed.cause, started.operation.last_timeout());
+        // A write with an unknown outcome usually returns to its node, but not to an avoided one.
         if self.state.lock().breakers.is_avoided(node) {
             started.operation.retry_anywhere();
         }

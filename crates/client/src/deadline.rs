@@ -1,8 +1,9 @@
 //! Deadlines of the attempts of a write, by the clock of the cluster.
 //!
-//! A node refuses a write after its deadline. Where no idempotency key disarms a late attempt, in a
-//! removal or a last-writer keyspace, the client reports success only after the deadlines of all
-//! attempts with an unknown outcome. So no late attempt undoes a write that follows.
+//! A node refuses a write after its deadline. In a last-writer-wins keyspace, and for a request
+//! that removes whatever the node finds, no idempotency key makes a late attempt harmless. There
+//! the client reports success only after the deadlines of all attempts with an unknown outcome. So
+//! no late attempt undoes a write that follows.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What calls do after a read that is degraded, or has failed.
+//! What calls do after a read that has failed, or is *degraded*: it has reached too few copies of
+//! its key, and may lack values.
 
 use bytes::Bytes;
 use dynamokv_api::Failure;

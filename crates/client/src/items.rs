@@ -1,4 +1,6 @@
 //! Reads and deletes ranges of items.
+//!
+//! An item is one of many values under one *partition key*. Its *sort key* orders it among them.
 
 use bytes::Bytes;
 use dynamokv_api::{Attempt, Items};
@@ -177,11 +179,14 @@ impl<T: Transport> Client<T> {
     /// can be retried.
     pub async fn delete_range(&self, range: ItemRange) -> Result<u64> {
         let key = self.partition_key.clone().unwrap_or_default();
+        // No record remembers the delete of a range, so the caller's own idempotency key could not
+        // keep it from being applied twice.
         if let Idempotency::Key(named) = &self.options.idempotency {
             let mut attempt = Attempt::default();
             attempt.idempotency_key = named.clone();
             attempt.check_removal().map_err(invalid)?;
         }
+        // A cancelled write that arrives after this delete would bring its item back.
         self.shared.cancelled.outlast(self.token(&key)).await;
 
         let mut from = range.from;

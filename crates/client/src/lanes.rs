@@ -1,4 +1,7 @@
-//! Streams to the nodes, which operations of the same moment share.
+//! Multiplexes concurrent operations over one gRPC stream to each node.
+//!
+//! A *lane* is such a stream, with its queue and the task that runs it. The task sends the queued
+//! operations in batches, and matches replies to operations by their ids.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -168,6 +171,7 @@ async fn run<T: Transport>(
     };
     drop(incoming);
     jobs.close();
+    // Operations that are still queued were never sent, so it is safe to retry them.
     let refuse = |sent: Queued| {
         let never = AttemptError::new(Cause::NotSent, reason.failure.message.clone());
         let _ = sent.answer.send(Err(never));

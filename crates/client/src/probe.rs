@@ -1,5 +1,8 @@
-//! Judges nodes by the outcomes of attempts, and probes them, so that no request of the caller has
-//! to find out whether one is healthy.
+//! Tracks the health of nodes by the outcomes of attempts and by probes.
+//!
+//! A *probe* is a health check in the background, so that no request of the caller has to find out
+//! whether a node is healthy. A *suspected* node is probed before it is judged. An *avoided* node
+//! has an open circuit breaker: it is tried last until a probe finds it healthy.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,6 @@
 //! Sends new requests past a [quiet](dynamokv_quorum::Silences) node, before a probe has judged it.
+//!
+//! A node is quiet if it owes an answer, and has sent nothing for a few of its usual round trips.
 
 use std::sync::Arc;
 
@@ -23,7 +25,7 @@ pub(crate) fn wait_of(request: &Request) -> Option<Wait> {
     }
 }
 
-/// Returns whether `other` may take the place of a quiet node. It must be an owner, and must not
+/// Returns whether `other` may take the place of a quiet node. It must be a replica, and must not
 /// lead out of the client's zone, whose `local` reads would miss the write.
 pub(crate) fn may_replace(
     topology: &Topology,

@@ -1,4 +1,7 @@
 //! Topology: fetched from a seed first, then refreshed when a response reports a change.
+//!
+//! The *topology* is the view that a client has of the members and the ring. A *seed* is an address
+//! that the caller has given.
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};

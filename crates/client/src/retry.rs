@@ -1,4 +1,9 @@
-//! Retries and hedges of one request, without I/O: events go in, the next step comes out.
+//! Decides on the retries and hedges of one request. It is a state machine without I/O: events go
+//! in, and the next step comes out.
+//!
+//! A *hedge* is a second attempt of a read, sent while the first one is still unanswered. A
+//! *resend* sends an attempt again that a node has refused for its deadline, and counts as no
+//! retry. A *token* is here a unit of a [`Budget`], not the hash of a key.
 
 use std::time::{Duration, Instant};
 
@@ -64,7 +69,9 @@ pub(crate) struct RetryState {
     /// When to send next, and to which node; `None` while an attempt is in flight.
     due: Option<(Instant, Option<NodeId>)>,
     hedge_at: Option<Instant>,
+    /// Whether the attempt that is about to be sent is a hedge.
     hedging: bool,
+    /// Whether the attempt that is about to be sent is a resend.
     resending: bool,
     /// How often the last attempt was sent again.
     resends: u8,
@@ -80,6 +87,7 @@ pub(crate) struct RetryState {
     /// Whether the next retry at another node takes no token.
     moves_freely: bool,
     finished: bool,
+    /// The failure from which the error of the request is made.
     last: Option<AttemptError>,
 }
 
@@ -256,8 +264,8 @@ impl RetryState {
         let cause = failed.cause;
         self.uncertain |= self.kind != Kind::Read && retry(cause) == Retry::IfIdempotent;
 
-        // What a node has said tells more than that another one was not reached. The owners that a
-        // read lacks also tell more than an attempt that the deadline may have cut short.
+        // What a node has said tells more than that another one was not reached. The replicas that
+        // a read lacks also tell more than an attempt that the deadline may have cut short.
         let tells_more = |last: &AttemptError| match cause {
             Cause::NotSent => matches!(last.cause, Cause::Said(_)),
             Cause::Lost => self.kind == Kind::Read && last.failure.reason == Reason::Unreadable,
@@ -282,6 +290,7 @@ impl RetryState {
         }
         self.hedge_at = None;
         let moves = next != Next::SameLater && cause != Cause::Said(ErrorKind::Overloaded);
+        // An attempt that was never sent has added no load to the cluster.
         let is_free = cause == Cause::NotSent || (moves && std::mem::take(&mut self.moves_freely));
         if self.attempts_left == 0 || !(is_free || retries.spend()) {
             self.finished = true;
@@ -319,6 +328,8 @@ impl RetryState {
         self.sent
     }
 
+    /// Returns the error of the whole request. Its kind accounts for all attempts, not only the
+    /// last.
     fn error(&mut self) -> Error {
         let silent = self.in_flight > 0;
         let failed = self.last.take().unwrap_or_else(|| {
@@ -385,6 +396,7 @@ impl Pauses {
     }
 }
 
+/// Where and when a request goes after a failed attempt. "Later" means after a backoff pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
     Fail,
@@ -407,6 +419,7 @@ fn after(kind: Kind, cause: Cause) -> Next {
     }
 }
 
+/// Returns whether it is safe to retry after a failure with this cause.
 pub(crate) fn retry(cause: Cause) -> Retry {
     match cause {
         Cause::NotSent => Retry::Safe,

@@ -1,4 +1,7 @@
 //! State that all handles of a client share.
+//!
+//! A *handle* is a clone of a `Client` with options of its own. Other modules add the methods of
+//! [`Shared`] that run requests, probe nodes and refresh the topology.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,27 +29,39 @@ use crate::{ClientConfig, Topology, Transport};
 pub(crate) struct Shared<T> {
     pub(crate) transport: T,
     pub(crate) config: ClientConfig,
+    /// The addresses that the caller has given, from which the first topology was fetched.
     pub(crate) seeds: Vec<String>,
     pub(crate) topology: Mutex<Arc<Topology>>,
     pub(crate) state: Mutex<State>,
+    /// Tells which nodes are [quiet](crate::quiet): their answers are overdue.
     pub(crate) silences: Silences,
+    /// Counts the attempts, for the statistics.
     pub(crate) attempts: Attempts,
+    /// The streams that concurrent calls share.
     pub(crate) sharing: Sharing,
+    /// The streams on which watches wait.
     pub(crate) watches: WatchLanes,
     /// Notified when the topology may have changed.
     pub(crate) stale: Arc<Notify>,
+    /// The task that refreshes the topology. It is aborted with the last handle.
     refresher: Mutex<Option<AbortHandle>>,
-    /// The automatic idempotency keys.
+    /// The source of automatic idempotency keys.
     pub(crate) slots: Slots,
+    /// The estimate of the clock of the cluster, for the deadlines of writes.
     pub(crate) clock: ClusterClock,
+    /// Writes that their callers have dropped, and that may still arrive.
     pub(crate) cancelled: Arc<Cancelled>,
 }
 
 /// State that changes with each request.
 pub(crate) struct State {
+    /// A circuit breaker for each node, which tells whether requests avoid it.
     pub(crate) breakers: Breakers,
+    /// Limits the retries.
     pub(crate) retries: Budget,
+    /// Limits the hedges: second attempts of reads whose first attempt is slow.
     pub(crate) hedges: Budget,
+    /// The latency of reads, which sets the delay before a hedge.
     pub(crate) latency: Percentile,
     pub(crate) random: fastrand::Rng,
     /// When a node has last answered a read as degraded.
@@ -55,7 +70,7 @@ pub(crate) struct State {
     pub(crate) reporter: Option<NodeId>,
     /// The zone whose nodes are asked first.
     pub(crate) zone: Option<Zone>,
-    /// The members whose address a node of another cluster has.
+    /// The members at whose address a node of another cluster answers.
     pub(crate) foreign: BTreeSet<NodeId>,
     pub(crate) cluster_change: Option<ClusterChange>,
     pub(crate) cluster_changes: u64,

@@ -1,4 +1,5 @@
-//! Decides which calls share a stream: it costs the nodes half of what separate calls cost.
+//! Decides which calls share a [stream](crate::lanes). A shared stream costs the nodes half of what
+//! separate calls cost.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 

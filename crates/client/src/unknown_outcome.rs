@@ -1,4 +1,8 @@
 //! Writes with an unknown outcome, which are retried or settled.
+//!
+//! The outcome is unknown if an attempt may have been applied, but was not acknowledged. To
+//! *settle* a write to a linearizable key is to get its result, or the promise that it will never
+//! be applied. The *age* of a write is the time since its first attempt.
 
 use std::time::Duration;
 
@@ -108,10 +112,12 @@ impl<T: Transport> Client<T> {
         }
     }
 
+    /// Returns whether the handle has the caller's own idempotency key.
     pub(crate) fn names_its_writes(&self) -> bool {
         matches!(self.options.idempotency, Idempotency::Key(_))
     }
 
+    /// Returns the write that this handle retries; `None` if it makes first attempts.
     fn retried_write(&self) -> Option<Unresolved> {
         let (Some(age), Idempotency::Key(key)) = (self.retries, &self.options.idempotency) else {
             return None;

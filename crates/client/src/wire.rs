@@ -1,4 +1,7 @@
-//! Converts requests to the calls of the service `Store`, and its replies to results.
+//! Converts requests to the calls of the gRPC service `Store`, and its replies to results.
+//!
+//! Each attempt sends a [`Request`] with its own deadline, as [`Stamped`]. A successful attempt
+//! returns [`Received`], which becomes the [`Completed`] result of the whole request.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -53,7 +56,7 @@ pub(crate) struct Completed {
     pub(crate) attempts: u32,
 }
 
-/// A request as one attempt sends it.
+/// A request with the deadline of one attempt. Only writes have a deadline.
 pub(crate) struct Stamped {
     pub(crate) request: Request,
     pub(crate) deadline_ms: Option<u64>,
@@ -65,17 +68,21 @@ pub(crate) struct Received {
     pub(crate) marks: Marks,
 }
 
-/// The fields of a [`pb::Reply`] beside its outcome.
+/// The metadata of a response: the fields of a [`pb::Reply`] other than its outcome.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Marks {
+    /// Whether the read has reached too few copies of its key.
     pub(crate) degraded: bool,
+    /// Whether the keyspace is last-writer-wins.
     pub(crate) last_writer: bool,
+    /// The clock of the cluster, in milliseconds since the Unix epoch.
     pub(crate) clock_ms: Option<u64>,
+    /// The types of data under each listed key, or under a deleted key that still has some.
     pub(crate) types: Vec<pb::DataTypes>,
 }
 
 impl Marks {
-    /// Returns what a delete has left under its key.
+    /// Returns the types of the data that a delete has left under its key.
     pub(crate) fn into_remains(mut self) -> Vec<DataType> {
         self.types.pop().map(Into::into).unwrap_or_default()
     }
@@ -101,7 +108,8 @@ impl Request {
         item.as_ref().map_or(key, |item| &item.sort).clone()
     }
 
-    /// Returns whether it removes what it reads, so that only a deadline stops a late attempt.
+    /// Returns whether the request removes or replaces what the node finds when it begins. Only a
+    /// deadline keeps a late attempt of it from undoing newer writes.
     pub(crate) fn is_removal(&self) -> bool {
         match self {
             Self::Crdt(request) => crdt::needs_deadline(request),
@@ -172,6 +180,7 @@ pub(crate) fn is_get(call: &pb::Call) -> bool {
 }
 
 impl Received {
+    /// Converts the reply to one call. A failure that the node reports becomes the error.
     pub(crate) fn of(message: pb::Reply) -> Result<Self, AttemptError> {
         let reply = match message.outcome {
             Some(Outcome::Get(get)) => Reply::Get(get),
@@ -211,13 +220,14 @@ impl Received {
     }
 }
 
-/// Distinguishes errors that a node reported from those made on the way.
+/// Converts a gRPC status, and tells a failure that a node reported from one of the network.
 pub(crate) fn failed(status: &Status) -> AttemptError {
     let topology = topology_version(status.metadata());
     if let Some(failure) = failure_in(status) {
         return AttemptError::said(failure, topology);
     }
     let causes = || std::iter::successors(status.source(), |error| (*error).source());
+    // Without a connection nothing was sent. After most other errors the request may have arrived.
     let cause = if causes().any(|error| error.is::<ConnectError>()) {
         Cause::NotSent
     } else if status.code() == Code::Unimplemented {

@@ -1,4 +1,4 @@
-//! A counter that merges itself.
+//! A counter whose concurrent changes the cluster merges (a CRDT).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A map that merges itself.
+//! A map whose concurrent changes the cluster merges (a CRDT).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Counters, sets and maps that merge themselves (CRDTs).
+//! Counters, sets and maps whose concurrent changes the cluster merges (CRDTs).
 
 mod counter;
 mod handle;
@@ -15,7 +15,7 @@ use self::handle::Handle;
 pub use self::map::Map;
 pub(crate) use self::request::{
     bytes_of, elements, is_retryable_write, needs_deadline, needs_long_attempts, prepare,
-    takes_turn,
+    reads_several_elements,
 };
 pub use self::set::Set;
 use crate::{Client, Result, Transport};

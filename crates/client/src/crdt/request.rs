@@ -1,7 +1,10 @@
 //! Prepares one request for a counter, set or map, and decides how it may be retried.
 //!
-//! Invariant: an addition or a string is sent again only after a failure that is certain to have had
-//! no effect. It takes no stream, where the failure of another call would leave its outcome unknown.
+//! Two writes take no idempotency key. An *addition* (`Action::Add`) adds to a number. A *string*
+//! (`Action::Set`) replaces the bytes of a counter, as `SET` of Redis does.
+//!
+//! Invariant: these two are sent again only after a failure that is certain to have had no effect.
+//! They never share a stream, where the failure of another call would leave their outcome unknown.
 
 use bytes::Bytes;
 use dynamokv_api::crdt::Elements;
@@ -13,7 +16,7 @@ use crate::retry::Kind;
 use crate::wire::{Completed, Reply, Request};
 use crate::{Idempotency, Options, Result};
 
-/// Elements that a node writes in one round.
+/// Number of elements that a node writes at once. A longer request takes several such rounds.
 const ROUND_ELEMENTS: usize = 64;
 
 /// Decides how a request may be retried and hedged.
@@ -34,6 +37,7 @@ pub(crate) fn prepare(token: Token, message: pb::CrdtRequest, options: &mut Opti
     }
 }
 
+/// Converts the response to a request for a counter, set or map.
 pub(crate) fn elements(completed: Completed) -> Result<Elements> {
     let Reply::Crdt(response) = completed.reply else {
         return Err(mismatched_response(completed.attempts));
@@ -53,13 +57,14 @@ pub(crate) fn is_retryable_write(request: &pb::CrdtRequest) -> bool {
     )
 }
 
-/// Returns whether the request replaces what it reads, so that it must not begin late.
+/// Returns whether the request replaces what the node finds when it begins. A late attempt would
+/// then undo newer writes, so it needs a [deadline](crate::deadline).
 pub(crate) fn needs_deadline(request: &pb::CrdtRequest) -> bool {
     is_retryable_write(request) || matches!(request.action, Some(Action::Set(_)))
 }
 
-/// Returns whether ending an attempt early gains nothing: no other attempt follows an unanswered
-/// addition or string, and a write of several rounds would begin anew.
+/// Returns whether ending an attempt early gains nothing. An unanswered addition or string is not
+/// retried, and a write of several rounds would start again with its first round.
 pub(crate) fn needs_long_attempts(request: &pb::CrdtRequest) -> bool {
     match &request.action {
         Some(Action::Add(_) | Action::Set(_)) => true,
@@ -69,9 +74,9 @@ pub(crate) fn needs_long_attempts(request: &pb::CrdtRequest) -> bool {
     }
 }
 
-/// Returns whether the request reads several elements. It sees a write of several as a whole only
-/// at the node of that write.
-pub(crate) fn takes_turn(request: &pb::CrdtRequest) -> bool {
+/// Returns whether the request reads several elements. Such a read goes to the node that gets the
+/// writes of its key, since only there does it see a write of several elements as a whole.
+pub(crate) fn reads_several_elements(request: &pb::CrdtRequest) -> bool {
     match &request.action {
         Some(Action::Get(listed)) => listed.names.len() > 1,
         other => matches!(other, Some(Action::List(_))),

@@ -1,4 +1,4 @@
-//! A set that merges itself.
+//! A set whose concurrent changes the cluster merges (a CRDT).
 
 use std::time::Duration;
 
