@@ -1,4 +1,5 @@
-//! The work and memory that a program may take.
+//! Limits of the work and memory of one [`Program`]. *Work* is an estimate of CPU time, in units of
+//! about a nanosecond.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Notices a program that takes far longer than its work says.
+//! Measures time, to stop a program that takes far longer than its counted work suggests.
 //!
 //! Lua does not tell that an instruction has compared long strings, rehashed a table, collected
 //! garbage, or walked a chain of colliding hashes. And no count sees the misses of a cache.

@@ -1,4 +1,7 @@
 //! A command on keys, and what is known of it before it runs.
+//!
+//! The *words* of a command are its name and its arguments. Its [`Spec`] is its row in the table of
+//! commands.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! What commands cost, in about nanoseconds, and the limits of a reply.
+//! Estimates of the work of commands, in about nanoseconds, and the limits of a reply.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,7 @@
-//! One key while commands run on it.
+//! The state of one key while commands run on it.
+//!
+//! This crate does no I/O. A store passes in the stored [`Entry`], runs commands on the [`Key`],
+//! and then applies the resulting [`Change`].
 
 mod collections;
 mod partial_reads;

@@ -1,4 +1,8 @@
-//! Counts work and memory against an allowance.
+//! Counts the work and memory of a program against its limits, the [`Allowance`].
+//!
+//! Work is an estimate of CPU time, and is *charged* before it is done. Memory is *held* from
+//! before its allocation until it is released. The *risk* is work that may have gone uncounted: it
+//! tells the [`Backstop`] when to read the stopwatch.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The words of a command that are names, in any case.
+//! Matches keywords among the arguments of a command, in upper or lower case.
 
 use std::ops::Deref;
 

@@ -1,16 +1,21 @@
-//! What can be known of an encoded program before it is decoded.
+//! Inspects an encoded [`Program`](crate::Program) without decoding it.
+//!
+//! A program is a protobuf message with the Redis commands for one key. Decoding allocates for each
+//! command and argument, so callers first walk over its fields to classify it and to bound that
+//! work.
 
 use prost::decode_length_delimiter;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 
 use crate::{Allowance, Exceeded};
 
-/// The numbers of two fields of a program.
+/// The protobuf field number of the commands of a program.
 const COMMAND: u32 = 2;
+/// The protobuf field number of the flag `is_pipeline`, which is encoded only if it is set.
 const IS_PIPELINE: u32 = 4;
-/// The length of a program that has only its two flags.
+/// The length of a program that has only the flags `is_resp3` and `is_pipeline`.
 const FLAGS_BYTES: usize = 4;
-/// The work of decoding a command or a word.
+/// The work of decoding a command or one of its arguments, in about nanoseconds.
 const FIELD_WORK: u64 = 100;
 
 /// An encoded [`Program`](crate::Program). Nothing is allocated to look at it.
@@ -18,7 +23,7 @@ const FIELD_WORK: u64 = 100;
 pub struct Outline<'a>(&'a [u8]);
 
 impl<'a> Outline<'a> {
-    /// Looks at these bytes.
+    /// Wraps the bytes of a program. They need not be well-formed.
     pub fn of(encoded: &'a [u8]) -> Self {
         Self(encoded)
     }
@@ -35,7 +40,8 @@ impl<'a> Outline<'a> {
         fields(self.0).any(|(number, _)| number == IS_PIPELINE)
     }
 
-    /// Returns whether it is a [validation](crate::Program::validation).
+    /// Returns whether the program is a [validation](crate::Program::validation), which only asks
+    /// whether a key has changed.
     pub fn is_validation(self) -> bool {
         self.0.len() == FLAGS_BYTES && self.is_pipeline() && self.commands() == 0
     }
@@ -47,6 +53,7 @@ impl<'a> Outline<'a> {
     pub fn check(self, allowance: Allowance) -> Result<(), Exceeded> {
         let fields_max = usize::try_from(allowance.work / FIELD_WORK).unwrap_or(usize::MAX);
         let mut all = fields(self.0).flat_map(|field| fields(field.1).chain([field]));
+        // Each field takes at least a byte, so the fields of a short program need no counting.
         match self.0.len() > fields_max && all.nth(fields_max).is_some() {
             true => Err(Exceeded::Work),
             false => Ok(()),

@@ -1,4 +1,8 @@
-//! Commands for one key on their way to its value, and their replies on the way back.
+//! Programs: the Redis commands for one key, sent as one request to the node that runs them.
+//!
+//! The commands of a [`Program`] run atomically, and its [`Answer`] has their replies. A [`Stamp`]
+//! identifies the state of a key, so that a later request can tell whether the key has changed. The
+//! *words* of a command are its name and its arguments.
 
 use bytes::Bytes;
 use prost::Message;

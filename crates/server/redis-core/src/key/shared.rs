@@ -1,4 +1,5 @@
-//! A stored collection that many programs read, and whose index outlasts their writes.
+//! Caches the decoded index of a large collection, so that many programs can read it without
+//! decoding its stored bytes, the *body*. The index outlasts their writes.
 
 use std::any::Any;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

@@ -1,7 +1,9 @@
 //! The fields, members or items of a collection, as they are encoded.
 //!
-//! A collection orders only their ids. With a `Bytes` for each, one of short elements would take
-//! over thirty times its body.
+//! A *record* is one of them, and the *body* is the stored value that has them all. Records that
+//! commands add are kept apart, in numbered *slots*. A collection keeps only the [`Id`]s of its
+//! records in order. With a `Bytes` for each record, a collection of short elements would take over
+//! thirty times the size of its body.
 
 use bytes::Bytes;
 

@@ -1,4 +1,7 @@
 //! Read-only tables whose members are created on first use, so that a script starts sooner.
+//!
+//! A *native* is a function or table of Lua's own standard library. Scripts reach natives only
+//! through the libraries made here, which [`charge`] their work against the limit of the script.
 
 use mlua::{FromLua, Lua, MultiValue, Result, Table, Value};
 

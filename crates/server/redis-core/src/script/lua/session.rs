@@ -1,4 +1,8 @@
 //! What a running script owns beside its Lua values, and how its functions count work and memory.
+//!
+//! Functions *charge* their work, in estimated nanoseconds, and *hold* the memory of their buffers
+//! outside Lua. Both count against the [`Allowance`](crate::Allowance) of the program, and fail
+//! beyond it.
 
 use std::mem;
 

@@ -1,4 +1,9 @@
-//! The library `table`, and `unpack`. Each loop is charged before it begins, or can be interrupted.
+//! The Lua library `table`, and `unpack`, with limits on their work.
+//!
+//! Lua's own versions loop in C, where nothing can stop a script. So each loop here is either
+//! *charged* before it begins, or runs where it can be interrupted. To charge is to count estimated
+//! nanoseconds against the limit of the script. The *hook* is the callback that charges for Lua
+//! instructions; see [`set_hook`].
 
 use mlua::{Function, Lua, MultiValue, Result, Table, Value};
 
@@ -18,6 +23,7 @@ const SHIFT: &str = "
         for i = first, last, step do rawset(t, i, rawget(t, i + step)) end
     end";
 
+/// Returns the function of `table` that has this name, or nil.
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     match name {
         "concat" => charged(lua, "table", name, concat_work),
@@ -25,6 +31,7 @@ pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
         "remove" => function(lua, remove),
         "foreach" => function(lua, |args| with_callback(args, "foreach")),
         "foreachi" => function(lua, |args| with_callback(args, "foreachi")),
+        // It visits the whole table, whose size is bounded by that of the heap.
         "maxn" => charged(lua, "table", name, |args| Ok(args.lua.used_memory())),
         "getn" => native::<Table>(lua, "table")?.raw_get(name),
         "sort" => function(lua, sort),
@@ -32,7 +39,7 @@ pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     }
 }
 
-/// Returns an index as Lua's library takes it, which is cut to 32 bits.
+/// Returns an argument as an index. Fails beyond 32 bits, where Lua's library would truncate it.
 fn index(args: &Args, position: usize, default: usize) -> Result<i64> {
     let index = i32::try_from(args.integer_or(position, default as i64)?);
     index
@@ -40,7 +47,8 @@ fn index(args: &Args, position: usize, default: usize) -> Result<i64> {
         .map_err(|_| args.bad(position, "position out of bounds"))
 }
 
-/// Lua's own function overflows on the length of a long range, and then writes beyond its stack.
+/// Implements `unpack`. Lua's own function overflows on the length of a long range, and then writes
+/// beyond its stack.
 pub(super) fn unpack(args: Args) -> Result<MultiValue> {
     let table = args.table(1)?;
     let indexes = args.integer_or(2, 1)?..=args.integer_or(3, table.raw_len() as i64)?;
@@ -51,6 +59,7 @@ pub(super) fn unpack(args: Args) -> Result<MultiValue> {
     indexes.map(|index| table.raw_get::<Value>(index)).collect()
 }
 
+/// Estimates the work of `table.concat`.
 fn concat_work(args: &Args) -> Result<usize> {
     let table = args.table(1)?;
     let work_left = Session::of(args.lua)?.work_left();
@@ -62,6 +71,7 @@ fn concat_work(args: &Args) -> Result<usize> {
             _ => 400,
         };
         work += 2 * length(args.get(2));
+        // The charge will fail anyway, and this loop must be bounded too.
         if work > work_left {
             break;
         }
@@ -129,7 +139,8 @@ fn compiled_shift(lua: &Lua) -> Result<Function> {
     Ok(shift)
 }
 
-/// Each comparison is charged, because some orders of the input take a quadratic number of them.
+/// Implements `table.sort`. Each comparison is charged, because some inputs take a quadratic number
+/// of them.
 fn sort(mut args: Args) -> Result<MultiValue> {
     // Lua adds two indexes in 32 bits. Only a table with holes can be this long.
     if args.table(1)?.raw_len() >= 1 << 30 {
@@ -159,6 +170,7 @@ fn with_callback(mut args: Args, name: &str) -> Result<MultiValue> {
     args.forward("table", name)
 }
 
+/// Implements `<` as the default comparison of `sort`, so that it is charged.
 fn is_less(args: Args) -> Result<MultiValue> {
     let left = args.get(1);
     let right = args.get(2);
@@ -177,6 +189,7 @@ fn is_less(args: Args) -> Result<MultiValue> {
             format!("attempt to compare {left} with {right}"),
         ));
     }
+    // Lua compares all other values itself, since they may have a metamethod `__lt`.
     let compare = source::compile(args.lua, b"local a, b = ... return a < b", "=sort")?;
     let compare = compare.map_err(mlua::Error::runtime)?;
     args.give(is_true(&errors::call(args.lua, compare, (left, right))?))
