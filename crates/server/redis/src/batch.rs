@@ -1,4 +1,5 @@
-//! Sends the programs for several keys in one call of the store.
+//! Sends the programs for several keys in one call of the store. A
+//! [`Program`](dynamokv_redis_core::Program) has the commands for one key.
 
 use bytes::Bytes;
 use dynamokv_api::{Action, ErrorKind, Mutation, Outcome, Request, Response, Ticket};

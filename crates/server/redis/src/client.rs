@@ -1,4 +1,7 @@
-//! What a connection has chosen, and the commands of the front end.
+//! The state of one Redis connection, and the commands that the front end runs itself.
+//!
+//! The *front end* is this crate: it speaks the Redis protocol, and turns commands into requests to
+//! a store.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

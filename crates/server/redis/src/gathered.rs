@@ -1,4 +1,4 @@
-//! The memory of a reply that is put together from several requests.
+//! Accounts for the memory of a reply that is put together from several requests.
 
 use dynamokv_redis_core::Program;
 use dynamokv_serve::{Account, Charge, Purpose};

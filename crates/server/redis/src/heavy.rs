@@ -1,8 +1,9 @@
 //! Keeps work that grows with its input off the threads that serve other clients.
 //!
-//! Only running a program shows what it costs. So it first runs where it is, with a small
-//! allowance, in the time slice of its keyspace. Programs have no side effects, and one that needs
-//! more runs again in a lane.
+//! Only running a program shows what it costs. So it first runs on the current thread, with a small
+//! *allowance* of work and memory, in the time slice of its keyspace. Programs have no side
+//! effects, so one that needs more runs again in a *lane*: one of a limited number of permits for
+//! heavy jobs, which run beside those threads.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -59,6 +60,7 @@ pub async fn run<R: Send + 'static>(
     slices.ready(keyspace).await;
     let mut work = 0;
     let light = slices.run(keyspace, || job(Allowance::LIGHT, &mut work));
+    // The work counts against tokio's budget, so that a task with many programs yields.
     for _ in 0..work.min(Allowance::LIGHT.work) / WORK_PER_UNIT {
         consume_budget().await;
     }

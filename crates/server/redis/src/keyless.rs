@@ -1,4 +1,7 @@
-//! Commands that need no stored value. They run here, once a node has admitted them.
+//! Commands that need no stored value.
+//!
+//! They run in the front end, once a node has *admitted* them: it has checked the role and the
+//! quota of the caller in a [keyspace query](crate::keyspace_query).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

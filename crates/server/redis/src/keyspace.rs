@@ -1,4 +1,8 @@
-//! The keyspace of a connection: sends its requests, and retries them while that can help.
+//! Sends the requests of a connection to its keyspace, and retries them while that can help.
+//!
+//! [`Keyspace`] bundles what a command needs to reach the store, and other modules add methods to
+//! it. Commands travel as a [`Program`] for one key. A write is *in doubt* once an attempt may have
+//! been applied. It is *late* if this process has [stalled](crate::stall) since it arrived.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -35,6 +39,7 @@ const CREATION_MAX: Duration = Duration::from_secs(7);
 
 const STALLED: &str = "the server was paused before the command began; send it again";
 
+/// The selected keyspace, as one connection uses it.
 #[derive(Clone, Copy)]
 pub(crate) struct Keyspace<'a> {
     pub(crate) front: &'a FrontEnd,
@@ -84,7 +89,7 @@ impl<'a> Keyspace<'a> {
         Ok(answer)
     }
 
-    /// Frees the slot of a write, unless that may still arrive.
+    /// Frees the slot of the idempotency key of a write, unless the write may still arrive.
     pub(crate) fn release(&self, ticket: Option<Ticket>, fault: Option<&Fault>) {
         if let Some(ticket) = ticket.filter(|_| !fault.is_some_and(Fault::is_unknown)) {
             self.front.slots.give_back(ticket);
@@ -132,6 +137,7 @@ impl<'a> Keyspace<'a> {
         self.confirm().await?;
 
         let response = self.retry(Request::new(self.name, key, operation)).await;
+        // The keyspace is of another kind than assumed, so the next command must ask again.
         if matches!(&response, Err(fault) if fault.reason() == Some(Reason::KeyspaceKind)) {
             self.database.forget();
         }
@@ -199,6 +205,7 @@ impl<'a> Keyspace<'a> {
                 }
                 Err(failure) => failure,
             };
+            // A later refusal says nothing about this attempt, so the doubt stays.
             is_in_doubt |=
                 can_write && matches!(failure.kind, ErrorKind::Unknown | ErrorKind::Internal);
             if is_in_doubt
@@ -206,6 +213,7 @@ impl<'a> Keyspace<'a> {
             {
                 return Err(failure.into_unknown().into());
             }
+            // The top of the loop refuses or settles a late write, which needs no pause.
             if can_write && self.arrival.is_late() {
                 continue;
             }

@@ -1,6 +1,6 @@
-//! The bytes of a connection.
+//! Buffered reads and writes on the socket of a connection, within the memory budget.
 //!
-//! It reads while it writes, since many clients send a whole pipeline before they read a reply.
+//! A link reads while it writes, since many clients send a whole pipeline before they read a reply.
 
 use std::future::poll_fn;
 use std::io;

@@ -2,6 +2,10 @@
 //!
 //! Commands on one key pass through the [window](crate::window). Any other request runs when all
 //! before it are answered.
+//!
+//! A connection is *in doubt* after a command with an unknown outcome. That command may still take
+//! effect, so the commands that were sent behind it are refused. The *backlog* is what the client
+//! has sent during a [stall](crate::stall) of this process.
 
 use std::io;
 use std::pin::pin;
@@ -50,6 +54,7 @@ struct Pipeline<'a, S> {
     backlog_until: Option<Instant>,
 }
 
+/// Serves a connection until its client leaves or the server stops.
 pub(crate) async fn serve(client: Client<'_>, link: Link<impl Connection>) -> io::Result<()> {
     let session = client.session;
     let mut stopping = pin!(session.stopping());
@@ -118,6 +123,7 @@ impl<S: Connection> Pipeline<'_, S> {
         Some(parsed)
     }
 
+    /// Runs and answers all complete requests that were read so far.
     async fn run_arrived(&mut self) -> io::Result<()> {
         let mut sent = Instant::now();
         loop {
@@ -182,6 +188,7 @@ impl<S: Connection> Pipeline<'_, S> {
         result.ok().map(|reply| reply.len())
     }
 
+    /// Returns whether a command may enter the window, and share a program with its neighbours.
     fn can_share(&self, command: &Command) -> bool {
         // Each script has a limit of work of its own.
         command.spec().group != Group::Scripts

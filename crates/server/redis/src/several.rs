@@ -1,4 +1,5 @@
-//! Commands by the number of their keys. Those with several go key by key.
+//! Runs commands by the number of their keys. A command with several keys, such as `MGET`, becomes
+//! a request for each key.
 
 use std::collections::BTreeMap;
 use std::slice::Chunks;

@@ -1,8 +1,9 @@
 //! A transaction that reads several linearizable keys, as they were at one moment.
 //!
-//! All keys are stamped, and then read on the condition of their stamps, as after `WATCH`. If none
-//! has changed, all had their values between the two passes. One key can be read between the passes
-//! without a condition. That is the key that has spoilt the last attempt, so one busy key fails no
+//! The first pass fetches the *stamp* of each key, which identifies its state. The second reads
+//! each key on the condition that its stamp is unchanged, as after `WATCH`. If none has changed,
+//! all had their values between the two passes. One key can be read between the passes without a
+//! condition. That is the key whose change has failed the last attempt, so one busy key fails no
 //! transaction.
 
 use std::collections::BTreeMap;
@@ -57,6 +58,7 @@ impl Keyspace<'_> {
                 let joined = || join(commands, parts, answers, self.protocol);
                 return self.by_size(words, joined).await?.map(Some);
             };
+            // The next attempt reads the changed key between the passes, without a condition.
             parts.swap(0, changed);
             parts[0].1.watched = None;
             busy_keys = 1;

@@ -1,6 +1,9 @@
 //! Keeps writes from before or during a stall of this process from beginning after it.
 //!
-//! The client of such a write may have given up, and gone on elsewhere. Redis clients send all open
+//! A *stall* is a time in which the process does not run, as when its machine is suspended. A
+//! request from before its end is *late*, and the *backlog* is what a client has sent meanwhile.
+//!
+//! The client of a late write may have given up, and gone on elsewhere. Redis clients send all open
 //! commands again on a new connection, also those that have taken effect. So this port keeps its
 //! connections after a stall of any length, and refuses the late writes.
 

@@ -1,4 +1,7 @@
-//! Commands that follow each other on one key and with one role, and so share a program.
+//! A *step* of a pipeline: consecutive commands on one key that need the same role. They are sent
+//! as one [`Program`], and so cost one request.
+//!
+//! The [window](crate::window) runs several steps together.
 
 use bytes::Bytes;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol, Stamp};

@@ -1,8 +1,13 @@
-//! `MULTI` and `WATCH`.
+//! Redis transactions: `MULTI`, `EXEC` and `WATCH`.
 //!
-//! A transaction on one key is one program, and one that reads several is a [snapshot]. Any other
-//! goes step by step if its keyspace accepts that. If not, it is refused while it is queued, since
-//! some libraries overlook an error of `EXEC`. Where siblings are kept, there are only steps.
+//! A transaction runs in one of three ways:
+//! - With one key, it is one [`Program`], which is atomic.
+//! - If it only reads several keys, it is a [snapshot].
+//! - Any other runs *step by step*: one command after the other, and not atomically.
+//!
+//! The last way needs a keyspace that accepts it. Otherwise the transaction is refused while it is
+//! queued, since some libraries overlook an error of `EXEC`. A keyspace that keeps siblings has
+//! only the last way.
 
 use bytes::Bytes;
 use dynamokv_redis_core::{Answer, Command, Program, Reply, Stamp};
@@ -78,6 +83,7 @@ impl Transaction {
         };
     }
 
+    /// Drops the queued commands after an error, so that `EXEC` fails.
     fn fail(&mut self, fault: &Fault) {
         let is_ours = match fault {
             Fault::Reply(Reply::Error(text)) => text.starts_with(b"CROSSSLOT"),
@@ -233,6 +239,7 @@ impl Client<'_> {
         keys: &[Bytes],
         access: &Access,
     ) -> Result<Reply, Fault> {
+        // Each early return leaves the watch failed, so that `EXEC` does not run unguarded.
         let before = self.watch.replace(Watch::Failed);
         let selected = self.keyspace(access);
         selected.require_agreement("watch").await?;

@@ -1,5 +1,8 @@
 //! Runs the next steps of a pipeline together, in rounds of two passes.
 //!
+//! A [step](crate::step) is a run of commands on one key, and the *window* holds the steps that are
+//! not answered yet. A *stamp* identifies the state of a key, as a version does.
+//!
 //! The first pass runs the steps, and each read returns the stamp of its key. The second validates
 //! the reads: it fetches the stamps again. A key with the same stamp had its value between the
 //! passes, so the reads up to the first changed key take effect at that moment, in their order. The
@@ -150,6 +153,7 @@ fn choose<'a>(
             earlier.or_insert(step.is_write);
         }
         if !step.is_write {
+            // Reads take effect in their order, so none may overtake a read that waits.
             must_wait |= has_skipped_read;
             has_skipped_read = must_wait;
         }
@@ -178,6 +182,7 @@ async fn run(keyspace: &Keyspace<'_>, round: &mut [&mut Step]) {
     let first_read = round.iter().position(|step| !step.is_write);
     let steps = round.iter_mut().enumerate();
     for ((at, step), result) in steps.filter(|(_, step)| is_waiting(step)).zip(results) {
+        // Writes and the first read need no validation, so their results are final.
         step.record_run(result, step.is_write || Some(at) == first_read);
     }
 }
