@@ -1,4 +1,4 @@
-//! Tells what a cancellation does not take back.
+//! Warns of the removals that stay in effect when a membership change is cancelled.
 
 use dynamokv_api::command;
 use dynamokv_rpc::gossip::KEY_REPLACES;

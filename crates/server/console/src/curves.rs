@@ -1,4 +1,4 @@
-//! The load of the whole cluster in the last hour.
+//! The time series of the load of the whole cluster in the last hour.
 
 use std::collections::BTreeMap;
 

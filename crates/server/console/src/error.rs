@@ -1,3 +1,5 @@
+//! The error of a request from the console to the nodes.
+
 use dynamokv_rpc::operator::root_cause;
 use tonic::{Code, Status};
 

@@ -1,4 +1,4 @@
-//! Makes one history of what each node has seen.
+//! Merges the events that the nodes have seen into one history of the cluster.
 
 use std::collections::HashMap;
 

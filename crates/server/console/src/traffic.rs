@@ -1,4 +1,4 @@
-//! Adds the requests of nodes.
+//! Sums the request rates and latency histograms of nodes.
 
 use dynamokv_rpc::pb::Traffic;
 use serde::Serialize;

@@ -1,3 +1,5 @@
+//! The settings of a gateway.
+
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,3 +1,5 @@
+//! Starts and stops a gateway: a process that stores no data, and forwards requests to the nodes.
+
 use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;

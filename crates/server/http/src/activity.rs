@@ -1,4 +1,6 @@
-//! Activity of a connection, which decides when it may be closed.
+//! Tracks the requests in progress on a connection, to decide when it may be closed.
+//!
+//! The *head* of a request is its request line and its headers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

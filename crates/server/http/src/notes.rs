@@ -1,4 +1,5 @@
-//! What a response tells of how it came about: as headers, or as fields in a batch.
+//! The metadata of a response, such as whether its read was degraded. It is sent as headers, or as
+//! fields in a batch.
 
 use std::ops::Not;
 

@@ -1,4 +1,8 @@
-//! What a caller needs to retry or settle a write whose outcome is unknown.
+//! Reads the headers and options by which a caller retries or settles a write.
+//!
+//! After an unknown outcome, a caller sends the write again under the same idempotency key. It
+//! marks that retry by `repeated`, or by `age_ms`, the time since the first attempt. To *settle* a
+//! write is to get its result, or the promise that it will never be applied.
 
 use std::time::Duration;
 
@@ -10,7 +14,7 @@ use crate::path::query_value;
 
 pub(crate) const DEADLINE_HEADER: &str = "dynamokv-deadline-ms";
 
-/// Returns an attempt at an action, with the idempotency key and the deadline of the headers.
+/// Returns the mutation for an action, with the idempotency key and the deadline of the headers.
 pub(crate) fn identify(
     action: Action,
     headers: &HeaderMap,
@@ -28,7 +32,8 @@ pub(crate) fn identify(
     Ok(mutation)
 }
 
-/// Returns the attempt of a write that has no receipt. Its age only tells that it is a retry.
+/// Returns the attempt of a write whose result no key remembers, such as one to a set or map. Its
+/// age only tells that it is a retry.
 pub(crate) fn attempt(
     idempotency_key: Bytes,
     repeated: bool,
@@ -47,7 +52,8 @@ pub(crate) fn attempt(
     Ok(attempt)
 }
 
-/// Gives an operation that removes what it reads the deadline of the headers.
+/// Sets the deadline of the headers on an operation that needs one in every keyspace, such as the
+/// delete of a range. A late attempt of that would remove newer data.
 pub(crate) fn limit_removal(request: &mut Request, headers: &HeaderMap) -> Result<(), Failure> {
     if let Some(deadline) = request.operation.deadline_of_removal() {
         *deadline = deadline_ms(headers)?;
@@ -76,7 +82,8 @@ pub(crate) fn deadline_ms(headers: &HeaderMap) -> Result<Option<u64>, Failure> {
     })
 }
 
-/// Refuses a write that refers to an earlier attempt, but does not name it in `field`.
+/// Refuses a write that asks for the outcome of an earlier attempt, but has no idempotency key.
+/// `field` is the name of that key in the error.
 pub(crate) fn check_key(field: &str, mutation: &Mutation) -> Result<(), Failure> {
     if mutation.attempt.idempotency_key.is_empty() && mutation.asks_for_outcome() {
         let message = format!(
@@ -88,7 +95,8 @@ pub(crate) fn check_key(field: &str, mutation: &Mutation) -> Result<(), Failure>
     Ok(())
 }
 
-/// As [`dynamokv_api::Request::unsent`], for a request that was not parsed.
+/// Returns the failure of a request that was refused before it was parsed. If it is a retry, its
+/// refusal says nothing about earlier attempts; see [`dynamokv_api::Request::unsent`].
 pub(crate) fn unparsed(uri: &Uri, failure: Failure) -> Failure {
     let has = |name| query_value(uri, name).is_some();
     if has("age_ms") || has("settle") {

@@ -1,9 +1,11 @@
-//! A port whose callers are browsers.
+//! The interface for a port that serves browsers, with public files and response headers of its
+//! own.
 
 use axum::http::{HeaderMap, Method, Uri};
 use axum::response::Response;
 
-/// Has the first and the last word on each request of a [`Server`](crate::Server::start_site).
+/// Sees each request of a [`Server`](crate::Server::start_site) before the routes do, and adds
+/// headers to each response.
 pub trait Site: Send + Sync + 'static {
     /// Answers a request before its caller is identified: with a public file, or with a refusal.
     /// `None` passes it on to the routes. An answer with a [`Failure`](dynamokv_api::Failure) in its

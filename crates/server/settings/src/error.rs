@@ -1,3 +1,5 @@
+//! The errors of loading settings.
+
 use std::fmt;
 use std::path::PathBuf;
 

@@ -1,3 +1,5 @@
+//! The types of settings, with their limits.
+
 use std::fmt;
 
 use serde_json::Value as Json;

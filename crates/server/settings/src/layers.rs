@@ -1,3 +1,6 @@
+//! Merges settings from their *layers*: a file, the environment and flags. Later layers override
+//! earlier ones.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;

@@ -1,3 +1,5 @@
+//! The result of loading: the merged settings, and the origin of each value.
+
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -1,3 +1,5 @@
+//! Where the value of a setting has come from.
+
 use std::fmt;
 use std::path::PathBuf;
 

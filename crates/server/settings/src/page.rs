@@ -1,3 +1,5 @@
+//! Generates the reference page of all settings, in Markdown.
+
 use std::fmt::Write;
 
 use crate::{Kind, Schema, Setting};

@@ -1,3 +1,5 @@
+//! Describes the settings of a struct, by the JSON schema that it derives.
+
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::Serialize;

@@ -41,6 +41,7 @@ impl Parking {
         if let Ok(response) = timeout(PARK_AFTER, &mut watch.response).await {
             return response;
         }
+        // Only hyper can read the rest of the body, so the connection must stay with it.
         if !body.is_end_stream() {
             return watch.response.await;
         }

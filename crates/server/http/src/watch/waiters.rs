@@ -16,7 +16,7 @@ use crate::problem::Problem;
 
 /// One in so many connections is kept for other requests.
 const RESERVED_SHARE: usize = 8;
-/// One in so many places of waiters is kept from any one keyspace.
+/// One in so many permits for watches is kept from any one keyspace, so that others can watch.
 const OTHER_KEYSPACES_SHARE: usize = 16;
 
 /// Limits the watches of a port, since each occupies a connection that is never idle.
