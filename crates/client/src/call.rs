@@ -148,7 +148,7 @@ impl<T: Transport> Shared<T> {
         state.retries.earn();
         // This client may reach both sides of a partition. Its reads then go where its writes do.
         let follows_writes = may_be_partitioned(state.degraded_at, now)
-            || matches!(&prepared.request, Request::Crdt(read) if crdt::reads_several_elements(read));
+            || matches!(&prepared.request, Request::Crdt(read) if crdt::reads_several(read));
         let mut hedge_after = None;
         if kind == Kind::Read {
             state.hedges.earn();

@@ -15,7 +15,7 @@ use self::handle::Handle;
 pub use self::map::Map;
 pub(crate) use self::request::{
     bytes_of, elements, is_retryable_write, needs_deadline, needs_long_attempts, prepare,
-    reads_several_elements,
+    reads_several,
 };
 pub use self::set::Set;
 use crate::{Client, Result, Transport};

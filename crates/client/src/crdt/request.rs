@@ -76,7 +76,7 @@ pub(crate) fn needs_long_attempts(request: &pb::CrdtRequest) -> bool {
 
 /// Returns whether the request reads several elements. Such a read goes to the node that gets the
 /// writes of its key, since only there does it see a write of several elements as a whole.
-pub(crate) fn reads_several_elements(request: &pb::CrdtRequest) -> bool {
+pub(crate) fn reads_several(request: &pb::CrdtRequest) -> bool {
     match &request.action {
         Some(Action::Get(listed)) => listed.names.len() > 1,
         other => matches!(other, Some(Action::List(_))),
