@@ -23,7 +23,7 @@ pub struct Config {
     /// See [`replication::Config::background_max`].
     pub background_max: NonZeroUsize,
     /// How long nodes remember a write with an idempotency key. Tombstones must be kept longer, by
-    /// at least the greatest timeout, because a repeated write brings back the value that it finds.
+    /// at least the greatest timeout, because a retried write brings back the value that it finds.
     pub idempotency_window: Duration,
     /// Greatest number of remembered writes. Beyond it, the oldest are forgotten early. About 100
     /// bytes each, and at most 16 million.

@@ -26,7 +26,7 @@ use crate::{
 pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// A [`replication::Coordinator`] of versioned objects. It adds what their writes need: an owner
-/// issues the dot, and a write that is repeated with its idempotency key has one effect.
+/// issues the dot, and a write that is retried with its idempotency key has one effect.
 ///
 /// Cheap to clone.
 pub struct Coordinator<M, T, H> {

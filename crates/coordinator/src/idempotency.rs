@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use crate::{Config, PutRequest};
 
-/// Identifies a write that may be repeated: a hash of keyspace, key and idempotency key.
+/// Identifies a write that may be retried: a hash of keyspace, key and idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WriteId(pub(crate) u128);
 

@@ -93,7 +93,7 @@ pub struct WriteOptions {
     /// milliseconds since the Unix epoch. Its sender may report another attempt as applied then.
     pub deadline_ms: Option<u64>,
     /// If the write must be forwarded: the owner to ask first, or this node to ask none. For a
-    /// write that cannot be repeated, after a read has shown which owners answer.
+    /// write that cannot be retried, after a read has shown which owners answer.
     pub coordinator: Option<NodeId>,
     /// W is `each-zone`, even if the node that coordinates has not learned that setting yet.
     #[doc(hidden)]

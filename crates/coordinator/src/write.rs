@@ -6,7 +6,7 @@
 //! clock.
 //!
 //! Invariant: a write gets no dot after its deadline, or after a pause of this process. Its sender
-//! may have repeated it elsewhere by then, and the late attempt could bring back a value that was
+//! may have retried it elsewhere by then, and the late attempt could bring back a value that was
 //! since replaced or deleted.
 
 mod apply;

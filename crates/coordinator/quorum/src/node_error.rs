@@ -58,7 +58,7 @@ pub enum Error {
     #[error("idempotency_key was used for another write to this key; use a new one for each write")]
     IdempotencyKeyReused,
     /// The write was too late to begin: its timeout was over, or this process was paused. The
-    /// client may have given up and repeated it on another node. **Not applied**; send it again if
+    /// client may have given up and retried it on another node. **Not applied**; send it again if
     /// it is still wanted.
     #[error(
         "not applied: the timeout was over before the write began, or this process was paused; send it again"
@@ -170,7 +170,7 @@ pub enum Error {
         /// The answers of the nodes.
         answers: Vec<Answer>,
     },
-    /// A write to a linearizable key was interrupted. **Unknown**; repeat or settle it.
+    /// A write to a linearizable key was interrupted. **Unknown**; retry or settle it.
     #[error(
         "unknown: the write was interrupted and may be applied; repeat it with its idempotency key, or settle it"
     )]

@@ -1,8 +1,8 @@
-//! The one rule for nodes and clients on whether a failed request may be repeated.
+//! The one rule for nodes and clients on whether a failed request may be retried.
 
 use crate::ErrorKind;
 
-/// Whether a request may be repeated after an error.
+/// Whether a request may be retried after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
     /// Nothing was done, and every node would give the same answer. Change the request or the key
@@ -10,12 +10,12 @@ pub enum Retry {
     Never,
     /// Nothing was done. Another node may succeed.
     Safe,
-    /// The request may have been carried out. Repeat a write only with the same idempotency key.
+    /// The request may have been carried out. Retry a write only with the same idempotency key.
     IfIdempotent,
 }
 
 impl ErrorKind {
-    /// Returns whether a request with this kind of error may be repeated.
+    /// Returns whether a request with this kind of error may be retried.
     pub fn retry(self) -> Retry {
         match self {
             Self::Invalid | Self::Precondition | Self::Denied => Retry::Never,

@@ -1,8 +1,8 @@
 //! Runs the operations on tokio: connects the state machines with the transport, the store and the
 //! clock.
 //!
-//! - [`mod@read`] and [`mod@write`] admit requests, and repeat the [`attempts`] that find no
-//!   quorum. [`timed_read`] and [`write_attempt`] time one attempt; [`quorums`] finds its R or W.
+//! - [`mod@read`] and [`mod@write`] admit requests, and retry the [`attempts`] that find no quorum.
+//!   [`timed_read`] and [`write_attempt`] time one attempt; [`quorums`] finds its R or W.
 //! - [`driver`] runs a batch of attempts, and [`outcomes`] brings their results to the caller.
 //! - [`scan`] and [`range`] read many keys, each with a loop of its own over [`calls`].
 //! - [`repairs`], [`delivery`] and [`rebalance`] bring replicas what they have missed.

@@ -14,7 +14,7 @@ pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 /// Detects that the process was paused, even if no other task has run since. [`run`](Self::run)
 /// must be running.
 ///
-/// A client that sent a request before a pause may have given up and repeated it on another node,
+/// A client that sent a request before a pause may have given up and retried it on another node,
 /// and the value may have been read and deleted since. So no write from before a pause, and none
 /// that waited in a socket during it, is begun afterwards: servers refuse them, and writes that
 /// were admitted before get no dot.

@@ -53,7 +53,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let mut attempt = Attempt::new(id.of_attempts(content), HybridTime(0), window_s);
         attempt.is_retry = write_options.repeated;
 
-        // Repeat the first attempt if this node knows it.
+        // Replicate the first attempt again if this node knows it.
         let recent = &self.shared.replica.objects().idempotency;
         let _lock = recent.lock(id);
         if let Some(first) = recent.find(id, Instant::now()) {
@@ -104,8 +104,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         let key = &request.key;
         let value = first.value(request).ok_or(Error::IdempotencyKeyReused)?;
 
-        // Rebuild the delta. The cache has only its hash, and not whether it was marked as a
-        // repeat, so both forms are tried.
+        // Rebuild the delta. The cache has only its hash, and not whether it was marked as a retry,
+        // so both forms are tried.
         let has_marks = replica.store().has_marks();
         let deltas = [false, true].map(|is_retry| {
             attempt.is_retry = is_retry;

@@ -376,7 +376,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         let mut write_options = self.next_write_options();
 
         // A hedge needs a deadline too. If the first attempt wins, its mark does not say that it
-        // was repeated, so the key soon forgets it, and a late hedge would count as a new write.
+        // was retried, so the key soon forgets it, and a late hedge would count as a new write.
         let is_hedge = self.has_marks && !self.open.is_empty();
         if is_hedge || write_options.last_writer || write_options.deadline_ms.is_some() {
             let now_ms = (coordinator.shared.wall_clock)();

@@ -320,7 +320,7 @@ async fn the_only_copy_is_read_at_once_after_a_write_has_replaced_its_damaged_re
 enum Trouble {
     FullDisk,
     Unreadable,
-    /// Also done for the write before, which may be in the log and is therefore not repeated.
+    /// Also done for the write before, which may be in the log and is therefore not retried.
     WritesFail,
     SyncFailed,
     /// It has restarted and does not know the cluster yet.

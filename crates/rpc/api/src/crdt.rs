@@ -87,8 +87,8 @@ pub enum Action {
     /// Sets when the whole key expires. Counts 1 if the key exists; otherwise it changes nothing.
     Expire(Expiry),
     /// Replaces a counter by a string, and sets when the key expires. Counts 1 if it did. Of
-    /// concurrent strings the last one wins, with its expiry. It is never repeated: a second
-    /// attempt would be a later string, and undo a delete that has seen the first.
+    /// concurrent strings the last one wins, with its expiry. It is never retried: a second attempt
+    /// would be a later string, and undo a delete that has seen the first.
     #[doc(hidden)]
     Set {
         /// The string. Additions count on from a decimal number.

@@ -10,7 +10,7 @@ const PREFIX: &str = "\0create ";
 /// Creates the keyspace of its request, or checks that it has these settings. It needs the role
 /// `maintain`.
 ///
-/// It is safe to repeat, and so travels as a read without a key, like a [`Probe`](crate::Probe).
+/// It is safe to retry, and so travels as a read without a key, like a [`Probe`](crate::Probe).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Creation {
     words: String,

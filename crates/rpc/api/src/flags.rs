@@ -38,7 +38,7 @@ pub struct Write {
     pub increment: Option<Increment>,
     /// Whether this only ends the write with the same idempotency key; see [`settle`](Self::settle).
     pub settle: bool,
-    /// In a repeat: the time since the first attempt was sent. Implies `repeated`.
+    /// In a retry: the time since the first attempt was sent. Implies `repeated`.
     pub age: Option<Duration>,
     /// Whether the value is a program; see [`program`](Self::program).
     pub is_program: bool,

@@ -87,7 +87,7 @@ pub struct Attempt {
     pub idempotency_key: Bytes,
     /// Whether an earlier attempt with this idempotency key has an unknown outcome.
     pub repeated: bool,
-    /// In a repeat: the time since the first attempt was sent. Implies `repeated`.
+    /// In a retry: the time since the first attempt was sent. Implies `repeated`.
     pub age: Option<Duration>,
     /// When the sender gives this attempt up, by the clock of the cluster, in milliseconds since
     /// the Unix epoch. A node refuses to begin it later, and tells its [clock](Failure::clock_ms).

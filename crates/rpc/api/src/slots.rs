@@ -32,7 +32,7 @@ struct Pool {
 }
 
 /// A slot with the number of one write. If it is dropped, the slot is not used again, so the write
-/// can still be repeated or settled.
+/// can still be retried or settled.
 #[derive(Debug)]
 pub struct Ticket {
     name: u64,

@@ -50,7 +50,7 @@ pub(super) fn note_refusal<R>(
 }
 
 /// Gossips for an attempt that `peer` has refused under `view`, and returns whether the attempt can
-/// be repeated at once. It should not wait for silent nodes then: they may use up the time in which
+/// be retried at once. It should not wait for silent nodes then: they may use up the time in which
 /// the others would serve it.
 pub(super) fn try_catch_up(membership: &impl Membership, peer: NodeId, view: &View) -> bool {
     // The attempt's next alarm asks again, so this call only starts the gossip.

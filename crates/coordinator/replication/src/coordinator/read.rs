@@ -5,7 +5,7 @@
 //!    hash of that copy, so an equal one is not sent back.
 //! 3. The [driver](super::driver) runs the state machine of `dynamokv-quorum`, which decides the
 //!    answer and the repairs.
-//! 4. A read without a quorum leaves its batch, and may be [repeated](super::attempts).
+//! 4. A read without a quorum leaves its batch, and may be [retried](super::attempts).
 //!
 //! Invariant: an attempt has one view, and counts no answer to another attempt.
 
@@ -135,7 +135,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         attempt
     }
 
-    /// Repeats a read that has found no quorum, as long as that may help.
+    /// Retries a read that has found no quorum, as long as that may help.
     async fn retry_read(&self, mut missed: Box<MissedGet<S::Key>>) -> Outcome<S::Value> {
         let mut attempts = Attempts::new(missed.get.key.token(), missed.get.deadline);
 

@@ -60,7 +60,7 @@ impl<S: Listing, T: Transport<S::Key, S::Value>>
     ///
     /// # Errors
     /// [`SetupError::Source`] if a node has failed for [`Config::timeout_max`], or
-    /// [`SetupError::Store`]. The call can be repeated, also after a crash.
+    /// [`SetupError::Store`]. The call can be retried, also after a crash.
     pub async fn rebalance(&self) -> Result<(), SetupError> {
         self.rebalance_without(&[]).await
     }

@@ -1,7 +1,7 @@
 //! Scans: asks the owners of partitions until R have answered for each.
 //!
 //! This module ranks the owners and makes the calls; [`ScanOp`] decides which owner is asked for
-//! which partitions. An attempt has one view, and is [repeated](super::attempts) as that of a get.
+//! which partitions. An attempt has one view, and is [retried](super::attempts) like that of a get.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

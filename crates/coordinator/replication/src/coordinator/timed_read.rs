@@ -64,7 +64,7 @@ impl<V: Merge> TimedRead<V> {
     ) {
         note_refusal(node, &answer, &mut self.refused_by);
         if self.refused_by.is_some() {
-            // The view of this node is stale. The read should fail and be repeated under a newer
+            // The view of this node is stale. The read should fail and be retried under a newer
             // one, whose owners may answer, instead of being degraded.
             self.op.set_degrade(Degrade::Never);
         }

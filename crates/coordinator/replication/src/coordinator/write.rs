@@ -31,7 +31,7 @@ use crate::{
 
 impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, T> {
     /// Merges `value` into the value of a key. Answers when W replicas have a durable copy, and
-    /// continues with the rest in the background. Repeating a write does no harm.
+    /// continues with the rest in the background. Retrying a write does no harm.
     ///
     /// # Errors
     /// After [`QuorumError::Unknown`] some replicas may have the value. After all others none has.
@@ -55,8 +55,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
     /// Carries out several [`put_with`](Self::put_with)s as one batch, in which each node gets one
     /// list of requests, and the store of this node one merge. Returns the results as they come,
-    /// each with the index of its write. If the stream is dropped, the writes go on, but
-    /// are not repeated.
+    /// each with the index of its write. If the stream is dropped, the writes go on, but are not
+    /// retried.
     pub fn put_all(
         &self,
         writes: impl ExactSizeIterator<Item = (S::Key, S::Value, Options)>,
@@ -94,7 +94,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         }
     }
 
-    /// Repeats a write that has found no quorum, as long as that may help. Merging is idempotent,
+    /// Retries a write that has found no quorum, as long as that may help. Merging is idempotent,
     /// so the same value continues under a newer view.
     async fn retry_write(
         &self,
@@ -187,9 +187,9 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
         Ok(())
     }
 
-    /// Sends the values to the other replicas. `durable` completes when all that was applied here is
-    /// durable. Returns the results as they come. If the stream is dropped, the writes go on, but
-    /// are not repeated.
+    /// Sends the values to the other replicas. `durable` completes when all that was applied here
+    /// is durable. Returns the results as they come. If the stream is dropped, the writes go on,
+    /// but are not retried.
     pub fn run(
         self,
         durable: impl Future<Output = Result<(), ReplicaError>> + Send + 'static,

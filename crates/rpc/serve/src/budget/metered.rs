@@ -74,7 +74,7 @@ struct Reserved {
     index: usize,
     charge: Charge,
     subject: Option<u64>,
-    /// A copy of a read, which is repeated if its reply needs more room than there is.
+    /// A copy of a read, which is retried if its reply needs more room than there is.
     read: Option<Request>,
     /// Since when the timeout of that copy runs.
     since: Instant,

@@ -204,8 +204,8 @@ async fn a_write_is_refused_only_before_it_starts() {
     let refused = write(&store, large.clone()).await.unwrap_err();
     assert_eq!(refused.kind, ErrorKind::Overloaded);
     large.age = Some(LATENCY);
-    let repeated = write(&store, large).await.unwrap_err();
-    assert_eq!(repeated.kind, ErrorKind::Unknown);
+    let retried = write(&store, large).await.unwrap_err();
+    assert_eq!(retried.kind, ErrorKind::Unknown);
     assert_eq!(inner.started.load(Relaxed), 1);
 }
 
