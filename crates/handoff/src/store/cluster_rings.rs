@@ -1,4 +1,4 @@
-//! Turns the facts that gossip spreads into the view by which a coordinator routes.
+//! Turns the ring state that gossip spreads into the view by which a coordinator routes.
 
 use std::sync::Arc;
 
@@ -6,8 +6,8 @@ use dynamokv_coordinator::{Fence, View};
 use dynamokv_gossip::{Error, RingState, Stage, StageMark};
 use dynamokv_ring::{NodeId, PartitionRing, Placement};
 
-/// The rings of some [`RingState`]. Building a ring assigns all partitions, so keep this for as
-/// long as the facts stay the same.
+/// The rings of a [`RingState`]. Building a ring assigns all partitions, so keep this for as long
+/// as the ring state stays the same.
 #[derive(Clone, Debug)]
 pub struct ClusterRings {
     ring_state: Option<RingState>,
@@ -19,7 +19,7 @@ impl ClusterRings {
     /// Builds the rings. A node that knows no cluster has one ring without members.
     ///
     /// # Errors
-    /// [`Error::Ring`] for facts that were not validated.
+    /// [`Error::Ring`] for a ring state that was not validated.
     pub fn of(ring_state: Option<&RingState>) -> Result<Self, Error> {
         let Some(ring_state) = ring_state else {
             return Ok(Self {
@@ -36,7 +36,7 @@ impl ClusterRings {
         })
     }
 
-    /// The facts from which the rings were built.
+    /// The ring state from which the rings were built.
     pub fn ring_state(&self) -> Option<&RingState> {
         self.ring_state.as_ref()
     }

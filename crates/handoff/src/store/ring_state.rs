@@ -1,4 +1,5 @@
-//! Cluster facts in the protobuf encoding that nodes keep on disk. Gossip has one of its own.
+//! The protobuf encoding in which a node keeps the ring state on disk. Gossip has an encoding of
+//! its own.
 
 use std::num::NonZeroU32;
 
@@ -51,7 +52,7 @@ struct StoredChange {
     removing: Vec<u64>,
 }
 
-/// Encodes the facts for the disk. Later releases can read them.
+/// Encodes the ring state for the disk. Later releases can read it.
 pub fn encode_ring_state(ring_state: &RingState) -> Bytes {
     let change = |open: &Change| StoredChange {
         proposer: open.proposer.0,
@@ -68,7 +69,7 @@ pub fn encode_ring_state(ring_state: &RingState) -> Bytes {
     stored.encode_to_vec().into()
 }
 
-/// Decodes what [`encode_ring_state`] wrote, and checks that the facts are consistent.
+/// Decodes what [`encode_ring_state`] wrote, and checks that the ring state is consistent.
 ///
 /// # Errors
 /// [`Error::BadRingState`] or [`Error::Ring`] if the bytes are anything else.

@@ -43,7 +43,7 @@ impl Routing {
     }
 
     /// Begins a phase in which requests use the rings of `ring_state`, as the stage of `mark`
-    /// demands. Without facts, the node refuses all requests, also those of other nodes.
+    /// demands. Without a ring state, the node refuses all requests, also those of other nodes.
     pub(super) fn route_by(
         &self,
         ring_state: Option<&RingState>,

@@ -1,5 +1,6 @@
-//! The facts that nodes of 0.1.1 send only as text. Only files of this name read the text of a
-//! peer in order to decide something; `server/node/tests/floors` checks that.
+//! Recognizes the conditions that nodes of release 0.1.1 report only as text. Only files of this
+//! name read the text of a peer in order to decide something; `server/node/tests/floors` checks
+//! that.
 
 use dynamokv_api::{Answer, AnswerKind};
 

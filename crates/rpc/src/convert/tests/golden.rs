@@ -1,5 +1,5 @@
-//! Encodings that must never change: nodes of different releases exchange them, and facts are kept
-//! on disk.
+//! Encodings that must never change: nodes of different releases exchange them, and the ring state
+//! is kept on disk.
 
 use std::time::Duration;
 
