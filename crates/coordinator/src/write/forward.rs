@@ -306,7 +306,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         Err(uncertain.unwrap_or(refusal))
     }
 
-    /// Waits for the next verdict, and asks further nodes while there is none.
+    /// Waits for the next outcome, and asks further nodes while there is none.
     async fn next_answer(&mut self) -> Option<Finished> {
         while let Some(next_at) = self.next_at {
             match timeout_at(next_at, self.answers.next()).await {

@@ -33,7 +33,7 @@ pub(super) struct OwnWrites<'a, M, T, H: HintSink> {
     role: LocalRole,
 }
 
-/// What the reply to a write needs beside its verdict.
+/// What the reply to a write needs beside its outcome.
 #[derive(Default)]
 struct ReplyParts {
     seen: CausalContext,

@@ -135,13 +135,13 @@ impl<B: ByteTransport> ReplicaTransport for OverBytes<B> {
         write_options: WriteOptions,
         timeout: Duration,
     ) -> Sent<Result<PutReply, PutError>> {
-        // The owner must give up in time for its verdict to arrive.
+        // The owner must give up in time for its outcome to arrive.
         write.put.options.timeout = Some(timeout - timeout / 10);
 
-        let verdict: Result<_, RemoteError> = self
+        let outcome: Result<_, RemoteError> = self
             .send(to, Call::Forward(write.into(), write_options), timeout)
             .await?;
-        Ok(verdict.map_err(PutError::from))
+        Ok(outcome.map_err(PutError::from))
     }
 }
 
@@ -240,11 +240,11 @@ impl<B: ByteTransport> Responder<B> {
             Call::Write(write) => encoded(replica.write(write).await),
             Call::Read(read) => encoded(replica.read(&read)),
             Call::Forward(write, write_options) => {
-                let verdict = self
+                let outcome = self
                     .coordinator
                     .write_forwarded(*write, write_options)
                     .await;
-                encoded(Ok(verdict.map_err(|error| RemoteError::new(me, error))))
+                encoded(Ok(outcome.map_err(|error| RemoteError::new(me, error))))
             }
             Call::Repair(fence, request) => encoded(self.repair.answer(fence, request).await),
             Call::Gossip(message) => encoded(Ok(self.gossip(&message))),

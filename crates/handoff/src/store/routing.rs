@@ -74,7 +74,8 @@ impl Routing {
         let _ = self.view.subscribe().wait_for(|view| holds(view)).await;
     }
 
-    /// Copies the verdicts of the failure detector into the view, for as long as it is polled.
+    /// Copies the nodes that the failure detector counts as live into the view, for as long as it
+    /// is polled.
     pub(super) async fn follow_liveness(self: Arc<Self>) {
         let mut news = self.gossip.version();
         news.mark_changed();

@@ -6,12 +6,12 @@
 //! 3. Tell the operations whose *alarm* is due that nodes are slow, or that their time is over.
 //!    Before the first alarm, tell those that wait for a [quiet](super::quiet) node.
 //!
-//! An operation gives its caller a *verdict* as soon as its quorum is decided. It may then go on in
+//! An operation gives its caller its outcome as soon as its quorum is decided. It may then go on in
 //! the background, for the remaining replicas: it exchanges its foreground permit for a background
 //! permit, or ends as at its deadline if there is none. Permits limit how many operations of each
 //! kind run on this node.
 //!
-//! Invariant: each operation gives exactly one verdict, by its deadline. The batch holds a
+//! Invariant: each operation gives exactly one outcome, by its deadline. The batch holds a
 //! [`DrainGuard`] until all its work has ended, so a membership change waits for it.
 
 use std::future::poll_fn;
@@ -58,7 +58,7 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
         requests: impl ExactSizeIterator<Item = (Self::Request, Duration)> + 'a,
     ) -> Answers<'a, Self::Answer>;
 
-    /// Carries out the actions of the machine. Returns its verdict if that is among them.
+    /// Carries out the actions of the machine. Returns its outcome if that is among them.
     fn act(
         &mut self,
         slot: usize,
@@ -81,7 +81,7 @@ pub(super) trait Operation<S, M, T>: Sized + Send + 'static {
 
     fn on_deadline(&mut self);
 
-    /// When the operation must end. After its verdict this may be later, for background work.
+    /// When the operation must end. After its outcome this may be later, for background work.
     fn deadline(&self) -> Instant;
 
     fn is_finished(&self) -> bool;
@@ -94,8 +94,8 @@ pub(super) struct Batch<S, M, T, O> {
     pub(super) shared: Arc<Shared<S, M, T>>,
     /// `None` when the operation is finished.
     slots: Vec<Option<Slot<O>>>,
-    /// A foreground permit for each operation without a verdict. A retry after a missed quorum runs
-    /// without one: the verdict of the first attempt has released it.
+    /// A foreground permit for each operation without an outcome. A retry after a missed quorum
+    /// runs without one: the outcome of the first attempt has released it.
     permits: Option<OwnedSemaphorePermit>,
     /// Dropped last, so that a stop that waits for it finds the stores released.
     guard: DrainGuard,
@@ -112,7 +112,7 @@ struct Slot<O> {
     operation: O,
     /// When the operation is next told that it is slow, or that its time is over.
     alarm: Instant,
-    /// Whether it goes on after its verdict, and has a permit for that.
+    /// Whether it goes on after its outcome, and has a permit for that.
     is_background: bool,
 }
 
@@ -150,7 +150,7 @@ where
         self.slots.len()
     }
 
-    /// Returns the verdicts of the operations, which run while that stream is polled.
+    /// Returns the outcomes of the operations, which run while that stream is polled.
     pub(super) fn run(self, own: Option<OwnSync<O::Answer>>) -> Outcomes<O::Outcome> {
         Outcomes::of(self.len(), |outcomes| self.drive(own, outcomes).boxed())
     }

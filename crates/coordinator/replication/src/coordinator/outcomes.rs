@@ -1,4 +1,4 @@
-//! Brings the verdicts of a batch to its caller, and lets the rest of its work go on after them.
+//! Brings the outcomes of a batch to its caller, and lets the rest of its work go on after them.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -13,17 +13,17 @@ use tracing::Instrument;
 
 use crate::RequestId;
 
-/// Runs a batch within the caller's task until each operation has its verdict. If it is not
+/// Runs a batch within the caller's task until each operation has its outcome. If it is not
 /// finished then, or if the caller goes away, the rest runs in a task of its own. A batch that ends
-/// with its last verdict needs none.
+/// with its last outcome needs none.
 pub(super) struct Outcomes<V> {
     work: Option<BoxFuture<'static, ()>>,
     ready: Arc<Mutex<VecDeque<V>>>,
-    /// Number of verdicts that the caller has not taken yet.
+    /// Number of outcomes that the caller has not taken yet.
     missing: usize,
 }
 
-/// Where a batch puts its verdicts. It wakes no task, since their reader is polling the batch.
+/// Where a batch puts its outcomes. It wakes no task, since their reader is polling the batch.
 pub(super) struct OutcomeSender<V>(Arc<Mutex<VecDeque<V>>>);
 
 impl<V> OutcomeSender<V> {
@@ -33,7 +33,7 @@ impl<V> OutcomeSender<V> {
 }
 
 impl<V> Outcomes<V> {
-    /// Returns the `count` verdicts of `work`.
+    /// Returns the `count` outcomes of `work`.
     pub(super) fn of(
         count: usize,
         work: impl FnOnce(OutcomeSender<V>) -> BoxFuture<'static, ()>,

@@ -163,7 +163,7 @@ struct AdmittedGet<K> {
     deadline: Instant,
 }
 
-/// A read whose attempt has found no quorum. Verdicts box it, so that the usual one stays small.
+/// A read whose attempt has found no quorum. It is boxed, so that the usual outcome stays small.
 struct MissedGet<K> {
     get: AdmittedGet<K>,
     miss: Miss,

@@ -1,7 +1,7 @@
 //! One attempt of a write, as a slot of a batch.
 //!
 //! It carries out the actions of a [`PutOp`], and has two deadlines. At that of the caller it gives
-//! its verdict. At that of the copies, which may be later, it writes a hint on this node for each
+//! its outcome. At that of the copies, which may be later, it writes a hint on this node for each
 //! owner that has neither a copy nor a fallback with one.
 
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(super) struct AdmittedPut<K, V> {
     pub(super) is_given: bool,
 }
 
-/// A write whose attempt has found no quorum. Verdicts box it, so that the usual one stays small.
+/// A write whose attempt has found no quorum. It is boxed, so that the usual outcome stays small.
 pub(super) struct MissedPut<K, V> {
     pub(super) put: AdmittedPut<K, V>,
     pub(super) miss: Miss,
@@ -194,7 +194,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool {
         let refused_by = self.refused_by.filter(|_| !self.op.responded());
         if refused_by.is_some_and(|peer| try_catch_up(&*shared.membership, peer, view)) {
-            // The verdict starts the next attempt. This one goes on for its copies.
+            // The outcome starts the next attempt. This one goes on for its copies.
             self.op.on_client_timeout();
         }
 

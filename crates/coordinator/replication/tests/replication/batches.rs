@@ -72,7 +72,8 @@ async fn a_batch_has_the_results_and_the_times_of_single_requests() {
                 join_all(reads.map(|read| read.map(|result| (result, began.elapsed())))),
             )
         };
-        // Who has answered at the moment of a verdict depends on the order within that moment.
+        // Which nodes have answered at the moment of an outcome depends on the order within that
+        // moment.
         let outline = |(writes, reads): (Vec<(Result<_, _>, _)>, Vec<(Result<_, _>, _)>)| {
             let kind = |error: QuorumError| std::mem::discriminant(&error);
             let writes = writes
