@@ -1,7 +1,8 @@
-//! The questions about hashes that [`Request::Ask`](super::Request::Ask) carries.
+//! Hash requests: a node sends hashes of its data, and the receiver answers for each whether it has
+//! the same data. [`Request::Ask`](super::Request::Ask) carries them.
 //!
-//! A question is a protobuf message with one field, whose number tells which question it is.
-//! DynamoKV nodes use the other numbers for questions of their own.
+//! A hash request is a protobuf message with one field, whose number tells which request it is.
+//! DynamoKV nodes use the other numbers for peer requests of their own.
 
 use std::time::Duration;
 
@@ -15,11 +16,11 @@ use super::anti_entropy::{ItemSums, Spans};
 use super::bounded::decode_request;
 use super::recipients::offer::Offer;
 
-/// The number of the question which states a node has.
+/// The field number of the request that asks which states a node has.
 pub const OFFER_STATES: u32 = 20;
-/// The number of the question in which partitions two nodes are equal.
+/// The field number of the request that asks in which partitions two nodes are equal.
 pub const COMPARE_PARTITIONS: u32 = 30;
-/// The number of the question in which items two nodes are equal.
+/// The field number of the request that asks in which items two nodes are equal.
 pub const COMPARE_ITEMS: u32 = 31;
 
 #[derive(Oneof)]
@@ -41,7 +42,7 @@ struct Request {
     hash_request: Option<HashRequest>,
 }
 
-/// The answer to each question.
+/// The answer to each hash request.
 #[derive(Message)]
 pub(super) struct Flags {
     /// For each hash, whether the receiver is certain to have the same.
@@ -50,7 +51,7 @@ pub(super) struct Flags {
 }
 
 impl HashRequest {
-    /// Asks another node. One that does not know the question returns [`ReplicaError::Failed`].
+    /// Asks another node. One that does not know the request returns [`ReplicaError::Failed`].
     pub(super) async fn ask(
         self,
         repair: &Repair,

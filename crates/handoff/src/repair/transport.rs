@@ -42,7 +42,8 @@ pub enum Request {
     ExchangeTrees(ExchangeRequest<Entry>),
     /// Send a page of the [items](Response::Items) of a partition key.
     FetchItems(ItemScan),
-    /// An encoded question, such as which of some hashes you have. Gets [`Response::Answer`].
+    /// An encoded request, such as one that asks which of some hashes the receiver has. Gets
+    /// [`Response::Answer`].
     Ask(Bytes),
 }
 
@@ -82,7 +83,7 @@ responses! {
         Exchange(ExchangeResponse<Entry>),
         /// Items in the order of their range.
         Items(ItemStates),
-        /// The encoded answer to a question.
+        /// The encoded answer to a [`Request::Ask`].
         Answer(Bytes),
     }
 }

@@ -1,4 +1,6 @@
 //! Requests that ask a node about itself.
+//!
+//! question about => A request for information about
 
 use bytes::Bytes;
 

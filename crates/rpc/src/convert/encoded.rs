@@ -13,8 +13,8 @@ use crate::{Error, pb};
 pub(crate) enum Encoded {
     /// A request about linearizable keys.
     ForAcceptor(Bytes),
-    /// Any other question between nodes.
-    Question(Bytes),
+    /// Any other peer request.
+    PeerRequest(Bytes),
 }
 
 impl Encoded {
@@ -22,7 +22,7 @@ impl Encoded {
     #[inline]
     pub(crate) fn take(request: &mut pb::ReplicaRequest) -> Option<Self> {
         let call = match (request.for_catalog, request.for_acceptor) {
-            (true, _) => Self::Question,
+            (true, _) => Self::PeerRequest,
             (_, true) => Self::ForAcceptor,
             _ => return None,
         };
@@ -51,7 +51,7 @@ impl Encoded {
 impl From<Encoded> for pb::ReplicaRequest {
     fn from(call: Encoded) -> Self {
         let for_acceptor = matches!(call, Encoded::ForAcceptor(_));
-        let (Encoded::ForAcceptor(bytes) | Encoded::Question(bytes)) = call;
+        let (Encoded::ForAcceptor(bytes) | Encoded::PeerRequest(bytes)) = call;
         Self {
             delta: Some(bytes),
             for_acceptor,

@@ -90,9 +90,9 @@ impl Peers {
                 let message = pb::FetchItemsRequest::from((fence, &scan));
                 Response::Items(call!(self.fetch_items(to, Bulk, message, timeout)).try_into()?)
             }
-            Request::Ask(question) => {
+            Request::Ask(bytes) => {
                 let outcome =
-                    self.replicate(to, fence, Encoded::Question(question).into(), timeout);
+                    self.replicate(to, fence, Encoded::PeerRequest(bytes).into(), timeout);
                 Response::Answer(Encoded::answer_in(outcome.await?)?)
             }
         })

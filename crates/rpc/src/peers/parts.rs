@@ -91,9 +91,12 @@ impl Peers {
             if !more {
                 return Ok(ReplicaAnswer::Copy(copy));
             }
-            let question = self.part_request(&request, copy.state.context());
+            let for_next_part = self.part_request(&request, copy.state.context());
             let left = timeout.saturating_sub(begun.elapsed());
-            part = match self.replicate(to, request.fence, question, left).await? {
+            part = match self
+                .replicate(to, request.fence, for_next_part, left)
+                .await?
+            {
                 Some(replica_result::Outcome::State(part)) => part,
                 outcome => return copy_of(outcome),
             };

@@ -139,10 +139,8 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         &self,
         request: Request<pb::InternalGetRequest>,
     ) -> Result<Response<pb::InternalGetResponse>, Status> {
-        let question = self.read(request)?;
-        Ok(Response::new(
-            self.service.internal_get(question).await.into(),
-        ))
+        let read = self.read(request)?;
+        Ok(Response::new(self.service.internal_get(read).await.into()))
     }
 
     type ReplicateStream = BoxStream<'static, Result<pb::ReplicateResponse, Status>>;

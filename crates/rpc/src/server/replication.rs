@@ -291,8 +291,8 @@ async fn ask_encoded<S: PeerService>(
 ) -> pb::ReplicaResult {
     let answer = match call {
         Encoded::ForAcceptor(request) => service.ask_acceptor(fence, request).await,
-        Encoded::Question(question) => {
-            let request = PeerRequest::Repair(repair::Request::Ask(question));
+        Encoded::PeerRequest(bytes) => {
+            let request = PeerRequest::Repair(repair::Request::Ask(bytes));
             service.answer(fence, request).await.and_then(of_repair)
         }
     };

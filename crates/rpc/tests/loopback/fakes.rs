@@ -358,7 +358,7 @@ impl PeerService for FakePeer {
                     }
                     Request::ExchangeTrees(_) => Response::Exchange(self.trees.clone()?),
                     Request::FetchItems(_) => Response::Items(Default::default()),
-                    Request::Ask(question) => Response::Answer(question),
+                    Request::Ask(bytes) => Response::Answer(bytes),
                 }),
                 PeerRequest::CollectTombstones(_) => PeerResponse::Agreed(self.hints.clone()?),
                 PeerRequest::FetchKeys(_) => PeerResponse::Keys(self.keys.clone()?),

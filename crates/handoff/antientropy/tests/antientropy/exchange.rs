@@ -92,7 +92,7 @@ impl Node {
 /// What an exchange cost.
 #[derive(Debug, Default)]
 struct Cost {
-    questions: usize,
+    requests: usize,
     sums: usize,
     items: usize,
     pulled: usize,
@@ -107,7 +107,7 @@ struct Network<'a> {
 
 impl Network<'_> {
     fn send(&mut self) -> Option<()> {
-        self.cost.questions += 1;
+        self.cost.requests += 1;
         (!(self.lost)()).then_some(())
     }
 }

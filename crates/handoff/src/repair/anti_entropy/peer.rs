@@ -47,7 +47,8 @@ impl ExchangePeer<'_> {
         Ok(answer)
     }
 
-    /// Sends a question with so many hashes. Returns for each whether the peer has the same.
+    /// Sends a hash request with the given number of hashes. Returns for each whether the peer has
+    /// the same.
     pub(super) async fn matches(
         &self,
         hash_request: HashRequest,
