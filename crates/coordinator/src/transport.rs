@@ -73,8 +73,8 @@ pub trait ReplicaTransport: Send + Sync + 'static {
         timeout: Duration,
     ) -> impl Future<Output = Result<Result<PutReply, Error>, ReplicaError>> + Send;
 
-    /// As [`forward`](Self::forward), with the terms of the write. A transport that cannot carry them
-    /// fails, and the sender coordinates the write itself.
+    /// As [`forward`](Self::forward), with the options of the write. A transport that cannot carry
+    /// them fails, and the sender coordinates the write itself.
     fn forward_with(
         &self,
         to: NodeId,

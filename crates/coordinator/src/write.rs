@@ -57,7 +57,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         self.write(request, WriteOptions::default()).await
     }
 
-    /// As [`put`](Self::put), on further terms.
+    /// As [`put`](Self::put), with further options.
     ///
     /// # Errors
     /// As those of [`put`](Self::put).
@@ -112,7 +112,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         self.write_forwarded(request, WriteOptions::default()).await
     }
 
-    /// As [`put_forwarded`](Self::put_forwarded), with the terms of the write.
+    /// As [`put_forwarded`](Self::put_forwarded), with the options of the write.
     ///
     /// # Errors
     /// As those of [`put_forwarded`](Self::put_forwarded).

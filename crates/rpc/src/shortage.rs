@@ -1,4 +1,4 @@
-//! Compares what a node would receive in a membership change with the room on its disk.
+//! Compares what a node would receive in a membership change with the free space on its disk.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use dynamokv_storage::LogOptions;
 /// The share by which the sampled size of a change may be too large.
 const SAMPLING_ERROR: f64 = 0.2;
 
-/// A node whose disk has less room than a membership change needs.
+/// A node whose disk has less free space than a membership change needs.
 #[derive(Debug)]
 pub struct Shortage {
     name: String,
@@ -39,8 +39,8 @@ impl Shortage {
         })
     }
 
-    /// Returns whether the error of the sample cannot explain the shortage. The room for compaction
-    /// is left out, since compression may make up for it.
+    /// Returns whether the error of the sample cannot explain the shortage. The space that is kept
+    /// for compaction is left out, since compression may make up for it.
     pub fn is_clear(&self) -> bool {
         self.need_bytes as f64 * (1.0 - SAMPLING_ERROR) > self.free_space_bytes as f64
     }

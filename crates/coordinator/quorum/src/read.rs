@@ -173,7 +173,7 @@ impl<V: Merge> ReadOp<V> {
         }
     }
 
-    /// Names the owners that refuse writes for lack of room, which fallbacks then take.
+    /// Names the owners that refuse writes for lack of free space, which fallbacks then take.
     pub fn set_full(&mut self, owners: Vec<NodeId>) {
         self.full_owners = owners;
     }

@@ -46,7 +46,7 @@ const KINDS: usize = Wait::Relay as usize + 1;
 pub struct Silences {
     /// Times are stored in nanoseconds since then.
     epoch: Instant,
-    /// The patience with a peer that has never answered.
+    /// The timeout for a peer that has never answered.
     slow_after: Duration,
     /// Written only when a peer is added.
     peers: RwLock<BTreeMap<NodeId, Peer>>,

@@ -33,9 +33,9 @@ pub trait Membership: Send + Sync + 'static {
         false
     }
 
-    /// Returns whether `node` refuses writes for lack of room, so that its copies fall behind. Reads
-    /// and scans ask it after the other owners of its zone, and no read rests on such nodes alone. It
-    /// is called for each owner of each read.
+    /// Returns whether `node` refuses writes for lack of free space, so that its copies fall
+    /// behind. Reads and scans ask it after the other owners of its zone, and no read rests on such
+    /// nodes alone. It is called for each owner of each read.
     fn is_full(&self, _node: NodeId) -> bool {
         false
     }

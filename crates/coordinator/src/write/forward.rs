@@ -245,7 +245,7 @@ struct Forwarding<'a, M, T, H> {
     crosses_zones: bool,
     /// The owners that were not asked yet.
     owners: VecDeque<NodeId>,
-    /// The owners that have not refused the write for lack of room.
+    /// The owners that have not refused the write for lack of free space.
     with_space: SmallVec<NodeId, 4>,
     /// The admission of the write, which the attempt on this node uses up. `None` once no further
     /// attempt may be made.

@@ -100,8 +100,8 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
 
         let time = admitted.time;
         match self.apply(index, request, admitted) {
-            // This node is full and has stored nothing, but other owners may have room. The failed
-            // attempt has used up the permit, so the write is admitted again.
+            // This node is full and has stored nothing, but other owners may have free space. The
+            // failed attempt has used up the permit, so the write is admitted again.
             Err(Error::Storage(
                 StorageError::DiskFull { .. } | StorageError::MemoryFull { .. },
             )) => {

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns settings for tests with sync threads, which run in real time.
-fn patient() -> Config {
+fn long_timeouts() -> Config {
     Config {
         timeout: TIMEOUT,
         slow_after: TIMEOUT / 2,
@@ -275,7 +275,7 @@ async fn a_copy_counts_in_no_read_after_a_write_has_replaced_its_damaged_record(
         .map(|id| (NodeId(id), FaultEngine::new(Family::CLUSTER)))
         .collect();
     let disk = |id| -> Arc<dyn Engine> { Arc::new(disks[&id].clone()) };
-    let cluster = Cluster::on(disk, 3, &patient(), SyncMode::Thread);
+    let cluster = Cluster::on(disk, 3, &long_timeouts(), SyncMode::Thread);
     let through = cluster.coordinator(NodeId(1));
     through.put(put("k", "v", &nothing_seen())).await.unwrap();
     disks[&NodeId(1)].damage(&Family::OBJECTS, key("k").encode());
@@ -302,7 +302,7 @@ async fn a_copy_counts_in_no_read_after_a_write_has_replaced_its_damaged_record(
 async fn the_only_copy_is_read_at_once_after_a_write_has_replaced_its_damaged_record() {
     let disk = FaultEngine::new(Family::CLUSTER);
     let engine = |_| -> Arc<dyn Engine> { Arc::new(disk.clone()) };
-    let cluster = Cluster::on(engine, 1, &patient(), SyncMode::Thread);
+    let cluster = Cluster::on(engine, 1, &long_timeouts(), SyncMode::Thread);
     let through = cluster.coordinator(NodeId(1));
     let mut write = put("k", "v", &nothing_seen());
     let mut read = get("k");
@@ -340,7 +340,7 @@ async fn a_failing_owner_does_not_fail_forwarded_writes() {
             .map(|id| (NodeId(id), FaultEngine::new(Family::CLUSTER)))
             .collect();
         let disk_of = |node: NodeId| -> Arc<dyn Engine> { Arc::new(disks[&node].clone()) };
-        let cluster = Cluster::on(disk_of, 5, &patient(), SyncMode::Thread);
+        let cluster = Cluster::on(disk_of, 5, &long_timeouts(), SyncMode::Thread);
         let ranking = cluster.ring.ranking(key("k").token());
         let failing = ranking[0];
         let outsider = cluster.coordinator(ranking[4]);

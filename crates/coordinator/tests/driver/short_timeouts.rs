@@ -80,10 +80,10 @@ async fn a_stalled_replica_of_another_zone_is_only_suspected_until_it_had_more_t
     assert_eq!(cluster.misses_reported(owners[0]), 0);
 
     // No fallback can end a strict write before its timeout.
-    let mut patient = hasty_put(3);
-    patient.options.mode = QuorumMode::Strict;
-    patient.options.timeout = Some(3 * config.slow_after);
-    through.put(patient).await.unwrap_err();
+    let mut slow_put = hasty_put(3);
+    slow_put.options.mode = QuorumMode::Strict;
+    slow_put.options.timeout = Some(3 * config.slow_after);
+    through.put(slow_put).await.unwrap_err();
     sleep(config.timeout).await;
     assert!(cluster.misses_reported(owners[0]) > 0);
 }

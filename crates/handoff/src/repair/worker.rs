@@ -145,7 +145,7 @@ impl Repair {
     }
 
     /// Makes a call, which gets its timeout as an argument. Gives up when no bytes have moved for
-    /// `idle_timeout`.
+    /// `timeout`.
     pub(super) async fn call<R, F: Future<Output = Result<R, ReplicaError>>>(
         &self,
         to: NodeId,
@@ -192,7 +192,7 @@ impl Repair {
             let taken = some.iter().filter(is_taken);
             let states = taken.map(|entry| (&entry.key, &entry.state));
             match self.store.join_all(states) {
-                // Go on despite a full disk: deletes among the later entries may make room.
+                // Go on despite a full disk: deletes among the later entries may free some space.
                 Err(full @ dynamokv_storage::Error::DiskFull { .. }) => outcome = Err(full),
                 joined => newest = newest.max(joined?),
             }

@@ -16,7 +16,8 @@ pub fn audit(
     audit_command(caller, identity, request, method, None, outcome);
 }
 
-/// Like [`audit`], for an order: `change` is what the order is about, and what is to become of it.
+/// Like [`audit`], for an admin command: `change` is what the command is about, and what is to
+/// become of it.
 pub fn audit_command(
     caller: &Caller,
     identity: Option<&str>,

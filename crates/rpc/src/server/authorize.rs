@@ -41,7 +41,7 @@ const QUERIES: [&str; 10] = [
     "KeyspaceSize",
 ];
 
-/// Orders that give no access to data. The handler checks which settings are changed.
+/// Admin commands that give no access to data. The handler checks which settings are changed.
 const MAINTENANCE: [&str; 7] = [
     "Leave",
     "Remove",

@@ -20,7 +20,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::fakes::{FakeKv, FakePeer, NODE, Received, serving, write};
-use crate::peers::patient;
+use crate::peers::long_timeouts;
 use crate::running::{TIMEOUT, in_time};
 
 const ADDRESS: &str = "somewhere:1";
@@ -52,7 +52,7 @@ impl AddressBook for Everybody {
 
 fn peers(address: &'static str, pipes: &Pipes) -> Peers {
     let book = Arc::new(Everybody(address));
-    Peers::over(book, patient(), pipes.clone())
+    Peers::over(book, long_timeouts(), pipes.clone())
 }
 
 #[tokio::test]

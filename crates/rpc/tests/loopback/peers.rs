@@ -49,7 +49,7 @@ impl AddressBook for Book {
 }
 
 /// Returns settings with which a slow machine loses no connection.
-pub(crate) fn patient() -> PeersConfig {
+pub(crate) fn long_timeouts() -> PeersConfig {
     PeersConfig {
         connect_timeout: TIMEOUT,
         keep_alive_timeout: TIMEOUT,
@@ -59,7 +59,7 @@ pub(crate) fn patient() -> PeersConfig {
 }
 
 pub(crate) fn peers_at(address: SocketAddr) -> Peers {
-    peers_with(address, patient())
+    peers_with(address, long_timeouts())
 }
 
 pub(crate) fn peers_with(address: SocketAddr, config: PeersConfig) -> Peers {
@@ -152,7 +152,7 @@ async fn a_node_refuses_calls_for_another_one_at_its_address() {
     for node in [NODE, gone] {
         book.0.lock().insert(node, server.address.to_string());
     }
-    let peers = Peers::new(Arc::new(book), patient());
+    let peers = Peers::new(Arc::new(book), long_timeouts());
     let is_unreachable =
         |answer: Result<(), ReplicaError>| matches!(answer, Err(ReplicaError::Unreachable(_)));
     // Alternate between the nodes: the stream of one must not be used for the other.
@@ -482,7 +482,7 @@ async fn a_peer_is_reached_at_its_new_address() {
     let book = Arc::new(Book::default());
     let config = PeersConfig {
         addresses_max: 1,
-        ..patient()
+        ..long_timeouts()
     };
     let peers = Peers::new(Arc::clone(&book) as Arc<dyn AddressBook>, config);
     book.0.lock().insert(NODE, first.address.to_string());

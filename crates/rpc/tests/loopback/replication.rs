@@ -17,7 +17,7 @@ use futures_util::future::{join, join_all};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::fakes::{Barrier, FakePeer, NODE, Received, read, siblings, state, write};
-use crate::peers::{builder, patient, peers_at, peers_with, start};
+use crate::peers::{builder, long_timeouts, peers_at, peers_with, start};
 use crate::running::{Running, TIMEOUT, in_time};
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn large_copies_are_sent_in_separate_messages() {
     let server = Running::start(builder(&fake)).await;
     let config = PeersConfig {
         message_bytes_max: 200_000,
-        ..patient()
+        ..long_timeouts()
     };
     let peers = peers_with(server.address, config);
     let asked = (0..50).map(|_| peers.read(NODE, read("r"), TIMEOUT));
@@ -134,7 +134,7 @@ async fn a_copy_larger_than_a_message_is_sent_in_parts() {
     let server = Running::start(ServerBuilder::new(config).peer(Arc::clone(&fake))).await;
     let config = PeersConfig {
         message_bytes_max: 60_000,
-        ..patient()
+        ..long_timeouts()
     };
     let peers = peers_with(server.address, config);
     let for_repair = in_time(peers.read_for_repair(NODE, read("r"), TIMEOUT)).await;

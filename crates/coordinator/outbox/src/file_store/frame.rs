@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A checksum is XXH3. That of a frame has the frame's offset as its seed, so bytes that look like
-//! a frame are none in any other place.
+//! a frame are not valid as one at any other offset.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

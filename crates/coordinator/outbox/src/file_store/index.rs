@@ -1,4 +1,4 @@
-//! The place of each stored message in the log.
+//! The index of the log: the extent (offset and length) of each stored message.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ impl Extent {
 #[derive(Default)]
 pub(super) struct Index {
     pub(super) extents: BTreeMap<u64, Extent>,
-    /// Sum of the lengths of the places.
+    /// Sum of the lengths of the extents.
     pub(super) bytes: u64,
     pub(super) last_id: u64,
 }

@@ -90,8 +90,8 @@ impl Log {
             });
         }
         if let Err(error) = self.write(record) {
-            // A full disk may have room later, so the log stays usable if the partial record can be
-            // cut off.
+            // A full disk may have free space later, so the log stays usable if the partial record
+            // can be cut off.
             self.is_stopped = disk::cut(&self.file, self.end).is_err();
             self.seal();
             return Err(error);

@@ -19,14 +19,14 @@ enum Untagged {
 
 #[test]
 fn untagged_enums_nan_and_any_map_keys_come_back() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let address = IpAddr::from([192, 0, 2, 1]);
     let map = BTreeMap::from([
         ((1, true), Untagged::Number(7)),
         ((2, false), Untagged::Host { address }),
         ((3, false), Untagged::Text("7".into())),
     ]);
-    let outbox = on_disk(folder.path()).unwrap();
+    let outbox = on_disk(directory.path()).unwrap();
     outbox
         .push("a", (map.clone(), f64::NAN, u128::MAX))
         .unwrap();
@@ -46,17 +46,17 @@ fn a_later_type_may_add_drop_and_move_fields() {
         cents: u64,
         note: Option<String>,
     }
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let old = Old {
         dropped: true,
         cents: 5,
     };
-    on_disk(folder.path()).unwrap().push("a", old).unwrap();
+    on_disk(directory.path()).unwrap().push("a", old).unwrap();
     let new = New {
         cents: 5,
         note: None,
     };
-    assert_eq!(bodies::<New, _>(&on_disk(folder.path()).unwrap()), [new]);
+    assert_eq!(bodies::<New, _>(&on_disk(directory.path()).unwrap()), [new]);
 }
 
 #[test]
@@ -66,8 +66,8 @@ fn a_message_that_could_not_be_read_back_is_refused() {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         lines: Vec<u8>,
     }
-    let folder = tempfile::tempdir().unwrap();
-    let outbox = on_disk(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let outbox = on_disk(directory.path()).unwrap();
     let pushed = outbox.push_all([vec![1], vec![]].map(|lines| ("a", Lossy { lines })));
     assert!(matches!(pushed, Err(Error::Unencodable(_))));
     assert!(outbox.is_empty());
@@ -79,7 +79,7 @@ fn an_undecodable_message_is_named_and_can_be_discarded() {
         (Order::InOrder, &[1, 4][..]),
         (Order::Unordered, &[1, 4, 3]),
     ] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let number = Untagged::Number;
         let text = Untagged::Text("two".into());
         let messages = [
@@ -88,9 +88,12 @@ fn an_undecodable_message_is_named_and_can_be_discarded() {
             ("a", number(3)),
             ("b", number(4)),
         ];
-        on_disk(folder.path()).unwrap().push_all(messages).unwrap();
+        on_disk(directory.path())
+            .unwrap()
+            .push_all(messages)
+            .unwrap();
 
-        let store = FileStore::open(folder.path()).unwrap();
+        let store = FileStore::open(directory.path()).unwrap();
         let outbox = Outbox::<u32, _>::open(store, config(order, 128)).unwrap();
         let deliver = |arrived: &mut Vec<u32>| {
             outbox.deliver_due(Instant::now(), |_, message| {

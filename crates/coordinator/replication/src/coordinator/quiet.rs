@@ -50,7 +50,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         owners.sort_by_key(|node| self.membership.is_avoided(*node));
     }
 
-    /// Returns the owners whose writes go to fallbacks for lack of room.
+    /// Returns the owners whose writes go to fallbacks for lack of free space.
     pub(super) fn full_owners(
         &self,
         view: &View,

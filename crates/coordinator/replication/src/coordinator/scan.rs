@@ -52,7 +52,7 @@ pub trait Scan: Sync {
     ) -> BoxFuture<'a, Result<Self::Answer, ReplicaError>>;
 }
 
-/// The place of an owner among those that a scan may ask. The least is asked first.
+/// The rank of an owner among those that a scan may ask. The least is asked first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ScanRank {
     is_unable: bool,
@@ -120,7 +120,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         }
     }
 
-    /// Returns the place of an owner among those to ask. Live ones that are neither avoided nor
+    /// Returns the rank of an owner among those to ask. Live ones that are neither avoided nor
     /// being refilled come first, among them this node, and then those of its zone.
     pub(super) fn scan_rank(&self, view: &View, owner: NodeId) -> ScanRank {
         ScanRank {
@@ -155,13 +155,14 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         ranked.collect()
     }
 
-    /// Runs one attempt. Also returns the peer that refused because this node's view is stale.
+    /// Runs one attempt. From `away_deadline` on, it gives up if it waits only for nodes that are
+    /// down or avoided. Also returns the peer that refused because this node's view is stale.
     async fn run_scan<Q: Scan>(
         &self,
         view: &Arc<View>,
         mut op: ScanOp<Q::Answer>,
         scan: &Q,
-        patient_until: Instant,
+        away_deadline: Instant,
         deadline: Instant,
     ) -> (Result<Scanned<Q::Answer>, Vec<Answer>>, Option<NodeId>) {
         let mut calls = Calls::new();
@@ -185,7 +186,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             }
 
             if !has_just_asked
-                && Instant::now() >= patient_until
+                && Instant::now() >= away_deadline
                 && calls.nodes().all(|node| self.is_away(view, node))
             {
                 break;
