@@ -1,7 +1,10 @@
 //! An [`ObjectStore`] with its hints, as the [`Store`] of a replica.
 //!
-//! Invariant: a hint's hint is written in one batch with its value. Without the hint the value
-//! would never be delivered.
+//! Invariant: a value that is held for another node is written in one batch with its hint. Without
+//! the hint the value would never be delivered.
+//!
+//! hint is the object itself, and a hint in the same batch => A copy for another node is stored
+//! like any other object, with a hint in the same batch
 
 use std::sync::Arc;
 

@@ -1,7 +1,9 @@
-//! Encoding of hints. The key of a hint is `[target, 8 bytes big-endian][encoded object
-//! key]` for one object, and `[target][slice, 2 bytes big-endian]` for a slice. The value is
-//! `[format version][milliseconds since the Unix epoch, 8 bytes big-endian]`, the time of the first
-//! missed write.
+//! The encoding of hints in the storage engine. [`HintLog`](crate::HintLog) defines the terms.
+//!
+//! The key of a key hint is `[target, 8 bytes big-endian][encoded object
+//! key]`, and that of a slice hint is `[target][slice, 2 bytes big-endian]`. The value is `[format
+//! version][milliseconds since the Unix epoch, 8 bytes big-endian]`, the time of the first missed
+//! write.
 
 use std::ops::Bound;
 
@@ -58,7 +60,7 @@ pub(crate) fn target(hint: &Bytes) -> Option<NodeId> {
     Some(NodeId(u64::from_be_bytes(*target)))
 }
 
-/// What the hint stands for. Returns `None` if the bytes are no hint.
+/// Returns what the hint stands for, or `None` if the bytes are not a hint.
 pub(crate) fn marked(hint: &Bytes) -> Option<Marked> {
     let mut held = hint.get(TARGET_BYTES..)?;
     if held.len() == SLICE_BYTES {
@@ -76,7 +78,8 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    /// The hints after that of `after`.
+    /// Returns the range of the hints for `target` that follow the key `after`, or of all its
+    /// hints.
     pub(crate) fn of(target: NodeId, after: Option<&ObjectKey>) -> Self {
         let start = match after {
             Some(key) => Bound::Excluded(encode(target, key)),
@@ -91,11 +94,12 @@ impl Range {
 
     /// The hints of keys with these tokens, and of slices whose number has the same first bytes.
     pub(crate) fn within(target: NodeId, tokens: TokenRange) -> Self {
-        let place = |token: Token| u128::from(target.0) << u64::BITS | u128::from(token.0);
-        let stored = |place: u128| Bytes::copy_from_slice(&place.to_be_bytes());
+        // An encoded object key begins with its token, so hints sort by target and then by token.
+        let prefix = |token: Token| u128::from(target.0) << u64::BITS | u128::from(token.0);
+        let stored = |prefix: u128| Bytes::copy_from_slice(&prefix.to_be_bytes());
         Self {
-            start: Bound::Included(stored(place(tokens.first))),
-            end: place(tokens.last).checked_add(1).map(stored),
+            start: Bound::Included(stored(prefix(tokens.first))),
+            end: prefix(tokens.last).checked_add(1).map(stored),
         }
     }
 

@@ -1,5 +1,15 @@
-//! In-memory index of the hints by target: decides whether the next hint is for one key or for a
-//! whole slice, and knows when a slice is delivered.
+//! The in-memory index of the hints, by target. It decides whether the next hint is for one key or
+//! for a whole slice, and knows when a slice is delivered.
+//!
+//! [`HintLog`](crate::HintLog) defines targets, key hints and slice hints. A *pass* reads all key
+//! hints of a target, or all objects of a slice, once in order to deliver them.
+//!
+//! pass through the slice begins => Records that a pass through the slice begins
+//!
+//! pass over the hints of single keys begins => Records that a pass over the key hints begins
+//!
+//! page of the pass was read; `oldest_ms` is its oldest hint => Records that a page of the pass was
+//! read, whose oldest hint has the time `oldest_ms`
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -12,7 +22,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::Slice;
 use crate::hint::{self, Marked};
 
-/// The hint that a new hint gets.
+/// The kind of hint that records a missed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HintKind {
     /// One hint for this key.
@@ -78,7 +88,7 @@ impl HintIndex {
         })
     }
 
-    /// Chooses the hint for a new hint: `slice` is that of the key, which has no hint yet.
+    /// Chooses the kind of hint for a key in `slice` that has no key hint yet.
     pub(crate) fn add_key(&self, target: NodeId, slice: Slice, now_ms: u64) -> HintKind {
         if !self.targets.read().contains_key(&target) {
             self.targets.write().entry(target).or_default();
@@ -106,7 +116,7 @@ impl HintIndex {
         entered.unwrap_or(HintKind::Key)
     }
 
-    /// The hint of one key was deleted.
+    /// Records that a key hint was deleted.
     pub(crate) fn remove_key(&self, target: NodeId) {
         self.with(target, |entry| {
             entry.hints = entry.hints.saturating_sub(1);
@@ -172,7 +182,7 @@ impl HintIndex {
         self.set_changed(target, slice, false);
     }
 
-    /// An object of the slice was not delivered.
+    /// Records that an object of the slice was not delivered.
     pub(crate) fn mark_undelivered(&self, target: NodeId, slice: Slice) {
         self.set_changed(target, slice, true);
     }
@@ -181,15 +191,15 @@ impl HintIndex {
     /// `forget` deletes the hint under the lock, so that no new one can take its place first.
     /// Returns whether the slice is done.
     ///
-    /// Other targets may have been the reason to keep an object of this slice, or this target
-    /// theirs: they pass through the slice once more, and the last one deletes the object.
+    /// An object may have been kept only because its slice is held for several targets. So the
+    /// other targets pass through the slice once more, and the last one deletes the object.
     pub(crate) fn end_slice(
         &self,
         target: NodeId,
         slice: Slice,
         forget: impl FnOnce() -> Result<()>,
     ) -> Result<bool> {
-        // The write lock keeps new hints out until the hint is deleted.
+        // The write lock keeps new keys out of the slice until its hint is deleted.
         let mut targets = self.targets.write();
         let Some(entry) = targets.get_mut(&target).map(Mutex::get_mut) else {
             return Ok(true);

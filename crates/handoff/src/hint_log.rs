@@ -40,9 +40,11 @@ impl Default for HintBounds {
 /// deletes the state if nothing else on this node needs it. (Dynamo, section 4.6, keeps hinted
 /// replicas in a separate database instead.)
 ///
-/// Beyond [`HintBounds::hints_max`] keys of a target, one hint stands for all keys of a
-/// [`Slice`], so that a write never fails because of a hint. It is deleted when the target has
-/// acknowledged every object of the slice and none was marked meanwhile.
+/// The *target* is the node that has missed the write, and to *mark* a key is to write a hint for
+/// it. A *key hint* stands for one key. Beyond [`HintBounds::hints_max`] keys of a target, one
+/// *slice hint* stands for all keys of a [`Slice`], so that a write never fails because of a hint.
+/// It is deleted when the target has acknowledged every object of the slice and none was marked
+/// meanwhile.
 pub struct HintLog {
     pub(crate) store: Arc<ObjectStore>,
     pub(crate) index: HintIndex,
@@ -84,8 +86,8 @@ impl HintLog {
     /// The time of a hint whose age is not known. Such a hint never grows too old.
     pub const NO_TIME: u64 = u64::MAX;
 
-    /// Opens the log in the engine of `store`, which must have the family `hints`. Reads all
-    /// hints: O(hints).
+    /// Opens the log in the engine of `store`, which must have the family `hints`. Reads all hints,
+    /// in O(hints).
     ///
     /// # Errors
     /// [`Error::UnknownFamily`], or the engine's failure.
@@ -301,7 +303,7 @@ impl HintLog {
             if has_changed(state, acknowledged) {
                 return Ok(false);
             }
-            // If the key has a hint of its own, the pass over those hints deletes the state.
+            // If the key has a hint of its own, the pass over the key hints deletes the state.
             let is_last = !keeps(key)
                 && !self.is_held_except(key, Some(target))?
                 && !self.has_hint(key, target)?;

@@ -1,4 +1,11 @@
 //! Pages of hints: reads the next page for a target, and releases what the target acknowledged.
+//!
+//! page without portions has hints with a hint for each key => A page without portions consists of
+//! key hints, which are released one by one
+//!
+//! [`HintLog`] defines targets, key hints and slice hints. A *pass* over the hints of a target
+//! delivers its key hints first, and then its slices. To *release* a hint is to delete it, together
+//! with the copy of the object if this node no longer needs that.
 
 use std::iter;
 use std::num::NonZeroUsize;
@@ -104,7 +111,7 @@ impl HintLog {
                 self.page_of_slices(target, *slice, after.clone(), limits)
             }
             hints => {
-                let after = hints.as_ref().and_then(|place| match place {
+                let after = hints.as_ref().and_then(|cursor| match cursor {
                     HintCursor::Hint(key) => Some(key),
                     HintCursor::Slice { .. } => None,
                 });
@@ -270,10 +277,10 @@ impl HintLog {
                 || pending.portions.len() >= items_max;
             match &pending.next {
                 Some(HintCursor::Slice {
-                    slice: behind,
+                    slice: following,
                     after: None,
                 }) if !is_full => {
-                    slice = *behind;
+                    slice = *following;
                     after = None;
                 }
                 _ => return Ok(HintPage { page, pending }),

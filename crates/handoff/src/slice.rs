@@ -1,12 +1,12 @@
-//! Token ranges that are held as a whole.
+//! Slices: fixed token ranges, for each of which a single hint can stand.
 
 use std::fmt;
 
 use dynamokv_ring::{Token, TokenRange};
 
-/// One of 1,024 equal token ranges. Once a target has too many hints for one hint a key, a hint
-/// stands for all keys of a slice. With at most 1,024 partitions, each slice lies within one
-/// partition.
+/// One of 1,024 equal token ranges. Once this node has too many hints of single keys for another
+/// node, one hint stands for all keys of a slice. With at most 1,024 partitions, each slice lies
+/// within one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slice(u16);
 

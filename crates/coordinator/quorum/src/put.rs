@@ -8,8 +8,8 @@
 //! 2. A slot whose node fails or is slow gets the next fallback.
 //! 3. The client is answered once W slots of each ring count, or that has become impossible, or its
 //!    time is over. Nothing is undone, so a write that has failed may still have copies.
-//! 4. The write goes on for the empty slots. If a slot runs out of nodes or time, this node keeps a
-//!    hint for its owner (a *hint*), which does not count.
+//! 4. The write goes on for the empty slots. If a slot runs out of nodes or time, this node keeps
+//!    the value as a hint for the slot's owner. That copy does not count towards W.
 //!
 //! Each ring gets its fallbacks by itself. So a node that has stored its copy for one ring may be
 //! asked again, to hold it as a hint for the other. It never has two open requests.

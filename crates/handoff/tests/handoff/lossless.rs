@@ -294,7 +294,7 @@ impl World {
             .for_each(|target| self.delivery.on_up(*target));
     }
 
-    /// Each acknowledged hint is at its target, or here with a hint; and each hint is found.
+    /// Each acknowledged write is at its target, or here with a hint; and each hint is found.
     fn check_nothing_is_lost(&self) {
         for (key, target) in (0..KEYS).flat_map(|key| TARGETS.map(|target| (nth_key(key), target)))
         {

@@ -294,7 +294,7 @@ impl Peers {
             envelope.write(request.metadata_mut());
         }
 
-        // The other connection has its replication stream for the progress reports.
+        // The other connection gets progress reports on its replication stream.
         let progress_reports = needs_progress_reports.then(|| {
             let client = self.shared.pool.client(channel.clone());
             Box::pin(stream::listen(client, channel.progress.clone(), envelope))

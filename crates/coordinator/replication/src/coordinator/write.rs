@@ -105,8 +105,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             let MissedPut { put, miss } = *missed;
             let may_succeed = attempts.wait(&*self.shared.membership, &miss).await;
 
-            // The new attempt stores this node's copy again: under a newer view it may have become
-            // a hint, which needs its hint.
+            // The new attempt stores this node's copy again: under a newer view this node may hold
+            // it for another node, and must then store a hint with it.
             let again = may_succeed.then(|| self.begin_writes(1));
             let again = again.and_then(|mut writes| writes.push(put, None).ok().map(|()| writes));
             let Some(writes) = again else {
