@@ -1,4 +1,4 @@
-//! Gives each request that has no number the quorum that its keyspace names.
+//! Applies the [`ZoneQuorum`] of a keyspace to each request that does not give R or W as a number.
 
 use std::sync::Arc;
 

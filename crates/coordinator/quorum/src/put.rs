@@ -18,6 +18,8 @@
 //!
 //! Invariant: no node counts twice towards the W of a ring. A slot counts once, however many copies
 //! it has, and in each ring a node is asked for one slot only.
+//!
+//! quorum by name adds => A [`ZoneQuorum`] adds
 
 mod by_zone;
 mod slot;

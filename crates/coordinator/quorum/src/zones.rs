@@ -1,4 +1,8 @@
-//! Quorums by name, which count the replicas of a key by their zones.
+//! The zone quorums `local` and `each-zone`: computes R or W from the zones of a key's replicas.
+//!
+//! A *zone* is a group of nodes that can fail together, such as a rack or a site. The *owners* of a
+//! key are its N replicas. During a membership change a [`View`] has two rings, the current and the
+//! next one, and a write that goes to both has a W for each.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +19,7 @@ use crate::{Answer, AnswerKind, View};
 #[allow(clippy::exhaustive_enums)]
 pub enum ZoneQuorum {
     /// A majority of the replicas in the zone of the node that takes the request, and at least two
-    /// copies. Other nodes fill in for those that are missing.
+    /// copies. If the zone cannot provide them, other nodes make up the number.
     Local,
     /// A majority of the replicas in each zone that has any. Only for writes.
     EachZone,
@@ -35,28 +39,31 @@ impl ZoneQuorum {
         }
     }
 
-    /// Returns the number of copies that a request needs which a node in `home` takes, for a key
-    /// with these owners in `ring`.
+    /// Returns R or W for a key with these owners in `ring`, if the request arrives at a node in
+    /// the zone `home`.
     pub fn copies(self, ring: &dyn Placement, owners: &[NodeId], home: &Zone) -> usize {
         let zones = replicas_by_zone(ring, owners);
         self.copies_of(zones, Some(home), ring.replication_factor())
     }
 
-    /// Returns R on the node of `view`, for a key with these owners in the ring that is read.
+    /// Returns R for a read that the node of `view` coordinates. `owners` are those of the key in
+    /// the ring that reads go to.
     pub fn read_quorum(self, view: &View, owners: &[NodeId]) -> usize {
         self.copies_in(view, owners, view.read_ring().replication_factor())
     }
 
-    /// Returns W on the node of `view` for each ring, in the order of [`View::copies_kept`].
+    /// Returns W for a write that the node of `view` coordinates: one number for each ring that
+    /// writes go to, in the order of [`View::copies_kept`].
     pub fn write_quorums(self, view: &View, token: Token) -> impl Iterator<Item = usize> {
         let sets = view.write_sets(token);
         view.copies_kept().enumerate().map(move |(ring, replicas)| {
-            // Two rings with the same owners have one set.
+            // If both rings have the same owners, `sets` lists them only once.
             let owners = sets[ring.min(sets.len() - 1)];
             self.copies_in(view, owners, replicas)
         })
     }
 
+    /// Returns R or W for a request that the node of `view` coordinates. `replicas` is N.
     fn copies_in(self, view: &View, owners: &[NodeId], replicas: usize) -> usize {
         let zones = owners_by_zone(view, owners.iter().copied());
         let copies = self.copies_of(zones, view.zone_of(view.me), replicas);
@@ -69,6 +76,8 @@ impl ZoneQuorum {
         copies
     }
 
+    /// Returns R or W, given the number of the key's owners in each zone. `home` is the zone of the
+    /// coordinator, and `replicas` is N.
     fn copies_of<'a>(
         self,
         zones: impl Iterator<Item = (&'a Zone, usize)>,
@@ -81,10 +90,12 @@ impl ZoneQuorum {
                 let at_home = zones.iter().find(|(zone, _)| Some(*zone) == home);
                 local_copies(at_home.map_or(0, |(_, owners)| *owners), replicas)
             }
-            // Transfers rely on a majority in a ring of one zone, even if a joiner of another zone
-            // takes the request.
+            // `Local` gets here if all owners are in one zone. It then needs their majority, even
+            // if a joining node of another zone coordinates, because the transfer of partitions to
+            // new owners relies on that majority.
             Self::Local | Self::EachZone => {
                 let majorities = zones.iter().map(|(_, owners)| majority(*owners));
+                // Like `Local`, this needs at least two copies, unless N is 1.
                 local_copies(0, replicas).max(majorities.sum())
             }
         }
@@ -112,7 +123,8 @@ pub fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
 
-/// Returns R or W of [`ZoneQuorum::Local`] in a zone that has `in_zone` of a key's N = `replicas`.
+/// Returns R or W of [`ZoneQuorum::Local`] in a zone that has `in_zone` of a key's replicas: their
+/// majority, but at least 2, and at most the replication factor `replicas`.
 pub fn local_copies(in_zone: usize, replicas: usize) -> usize {
     majority(in_zone).max(2).min(replicas)
 }
@@ -134,7 +146,8 @@ pub(crate) fn owners_by_zone(
     tally(owners.filter_map(|owner| view.zone_of(owner)))
 }
 
-/// Returns the answer that names a zone which has failed a write, for an `owner` without a copy.
+/// Returns the answer that tells the client in which zone an `each-zone` write has missed its
+/// majority. It is attributed to `owner`, a replica in that zone that has no copy.
 pub(crate) fn missed_zone(owner: NodeId, zone: &Zone) -> Answer {
     let reason = format!("`each-zone` needs a majority of the replicas in zone `{zone}`");
     Answer {
@@ -143,6 +156,8 @@ pub(crate) fn missed_zone(owner: NodeId, zone: &Zone) -> Answer {
     }
 }
 
+/// Returns each distinct zone with the number of its occurrences. Takes quadratic time, but
+/// allocates nothing.
 fn tally<'a>(
     zones: impl Iterator<Item = &'a Zone> + Clone,
 ) -> impl Iterator<Item = (&'a Zone, usize)> {

@@ -1,4 +1,7 @@
 //! The errors of a store.
+//!
+//! join or a leave goes on, but has not ended in time => A join or a leave has not finished in
+//! time, and is still in progress
 
 use dynamokv_gossip::{ChangeError, Departure};
 
@@ -20,14 +23,16 @@ pub enum Error {
     /// A join or a leave goes on, but has not ended in time. The text says what it waits for.
     #[error("still waiting: {0}")]
     Waiting(String),
-    /// This node is out of its cluster. It can join again only on an empty engine.
+    /// This node is no longer a member of its cluster. It can join again only with an empty storage
+    /// engine.
     #[error("{}; it can join again only on an empty disk", describe(*.0))]
     Departed(Departure),
-    /// The engine has the data of a cluster with this other name. Correct the name, or the
+    /// The stored data belongs to another cluster, whose name is given. Correct the name, or the
     /// directory.
     #[error("cluster: the stored data belongs to the cluster {0:?}")]
     OtherCluster(String),
-    /// A node that may create the cluster has no seed to ask first. Give it one.
+    /// A node that may create the cluster has no other node among its seeds, and so cannot ask
+    /// whether the cluster exists already. Add a seed.
     #[error(
         "bootstrap: needs another node among the seeds; without one, this node would create a \
          second cluster after losing its disk"
@@ -36,7 +41,7 @@ pub enum Error {
     /// A setting is invalid. Correct it.
     #[error(transparent)]
     Config(#[from] dynamokv_gossip::Error),
-    /// The engine has failed. Its error says what to do.
+    /// The storage engine has failed. Its error says what to do.
     #[error(transparent)]
     Storage(#[from] dynamokv_storage::Error),
     /// Repair cannot begin. Its error says what to do.

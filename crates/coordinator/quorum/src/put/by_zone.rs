@@ -1,4 +1,8 @@
-//! What a write with a [`ZoneQuorum`] needs beside its W copies.
+//! The conditions that a write with a [`ZoneQuorum`] must meet in addition to its W copies.
+//!
+//! An `each-zone` write needs a majority of the owners in each zone. A `local` write waits for the
+//! majority in the coordinator's zone while an owner there may still answer in time. The [parent
+//! module](super) defines slots. A *set* is the owners of the key in one ring.
 
 use dynamokv_ring::{NodeId, Zone};
 #[cfg(feature = "planted-bugs")]

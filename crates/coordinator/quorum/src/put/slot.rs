@@ -1,4 +1,7 @@
-//! The copy that one owner should have, and the requests that were sent for it.
+//! A slot of a write: the copy that one owner should have, and the requests that were sent for it.
+//!
+//! An *owner set* is the owners of the key in one ring. A write has two of them while a membership
+//! change sends writes to two rings with different owners.
 
 use dynamokv_ring::NodeId;
 use smallvec::SmallVec;

@@ -1,9 +1,13 @@
-//! Streams in the partitions that this node gains by a membership change, before it counts as their
-//! owner.
+//! Copies the partitions that this node gains by a membership change, before it counts as their
+//! owner (replica).
 //!
-//! [`Transfer`] decides which page to fetch from which previous owner. This driver fetches it,
-//! merges it into the store, syncs, and saves the position, from which a restart continues. Writes
-//! that arrive meanwhile need no second pass: all nodes write to both rings by now.
+//! The data comes in *pages*, which are batches of objects, from *sources*, which are previous
+//! owners of the partition. [`Transfer`] decides which page to fetch from which source. This module
+//! fetches the page, merges it into the store, and syncs. Then it saves the *position*, the last
+//! key read from that source, from which a restart continues.
+//!
+//! Writes that arrive meanwhile need no second pass. By now all nodes write to the owners in both
+//! the current and the next ring, so this node gets those writes directly.
 //!
 //! Invariant: a position is saved, and a partition complete, only after its data is synced.
 
@@ -79,30 +83,34 @@ async fn run(
     );
     let mut logged = began;
 
-    let pauses = Backoff {
+    let backoff = Backoff {
         min: config.backoff_min,
         max: config.backoff_max,
     };
-    let mut retries = Retries::new(repair.status(Task::Transfer), pauses);
+    // `Transfer` schedules the retries itself. `retries` only reports the failures to the host.
+    let mut retries = Retries::new(repair.status(Task::Transfer), backoff);
 
     // Each fetch is a task of its own, so that pages are merged on all threads of the runtime.
     let mut fetches: JoinSet<Fetched> = JoinSet::new();
     while !transfer.is_complete() {
         // Start the fetches that are due.
         let now = Instant::now();
-        while let Some(pull) = transfer.poll(now.into_std()) {
-            let partition = pull.partition;
-            let source = pull.source;
+        while let Some(page_fetch) = transfer.poll(now.into_std()) {
+            let partition = page_fetch.partition;
+            let source = page_fetch.source;
             let repair = Arc::clone(repair);
             let page_bytes = config.page_bytes.get();
             fetches.spawn(async move {
-                let page = repair.blocking(fetch_page(&repair, pull, page_bytes)).await;
+                let page = repair
+                    .blocking(fetch_page(&repair, page_fetch, page_bytes))
+                    .await;
                 Fetched {
                     partition,
                     source,
                     page,
                 }
             });
+            // A deliberate bug that tests switch on, to check that they detect it.
             if planted::is("transfer-confirmed-early") {
                 transfer.on_page(partition, source, None, 0, 0, now.into_std());
             }
@@ -138,6 +146,7 @@ async fn run(
     Ok(())
 }
 
+/// Reports the outcome of a fetch to `transfer`, and saves the positions that it has reached.
 fn on_fetched(
     repair: &Repair,
     change: &str,
@@ -154,13 +163,17 @@ fn on_fetched(
 
     match page {
         Ok(page) => {
-            let had = transfer.on_pages(partition, source, page, now);
-            tracing::debug!(%partition, partitions = had.len(), %source, "page stored");
-            let reached = had.iter().map(|id| (*id, transfer.positions(*id)));
+            // One page may cover several small partitions.
+            let advanced = transfer.on_pages(partition, source, page, now);
+            tracing::debug!(%partition, partitions = advanced.len(), %source, "page stored");
+            let reached = advanced.iter().map(|id| (*id, transfer.positions(*id)));
+            // A position that is not saved only causes pages to be fetched again after a restart.
             if let Err(error) = positions::save(&repair.store, change, reached) {
                 tracing::debug!(%partition, %error, "progress of the transfer not saved");
             }
-            had.iter().for_each(|id| retries.done(PartitionName(*id)));
+            advanced
+                .iter()
+                .for_each(|id| retries.done(PartitionName(*id)));
         }
         Err(error) => {
             tracing::debug!(%partition, %source, %error, "fetching a page failed");
@@ -170,14 +183,16 @@ fn on_fetched(
     }
 }
 
+/// Fetches one page from its source, merges it into the store, and waits until it is synced.
 async fn fetch_page(
     repair: &Repair,
-    pull: PageFetch,
+    page_fetch: PageFetch,
     bytes_max: usize,
 ) -> Result<StoredPage, Error> {
+    // The fence tells the source which membership changes this node knows.
     let fence = repair.cluster.view().fence;
-    let source = pull.source;
-    let request = pull.request(repair.me, repair.page_bytes(source, bytes_max));
+    let source = page_fetch.source;
+    let request = page_fetch.request(repair.me, repair.page_bytes(source, bytes_max));
 
     let asked = Instant::now();
     let fetch = |timeout| repair.send(source, fence, Request::FetchRange(request), timeout);
@@ -189,9 +204,12 @@ async fn fetch_page(
         page.entries.pop();
     }
 
+    // The sync of the last merge covers the earlier ones. It must end before the caller saves the
+    // position.
     if let Some(newest) = repair.join_all(page.entries.iter()).await? {
         repair.store.wait_fsync(newest).await?;
     }
+    // Background work shares one rate limit, so that it does not delay the requests of clients.
     repair.pace_page(&page.entries).await;
     Ok(page.into())
 }

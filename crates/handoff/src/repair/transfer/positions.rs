@@ -1,4 +1,5 @@
-//! How far the transfer of each partition has come, in the store.
+//! Saves in the store how far the transfer of each partition has come, so that a restart resumes
+//! there.
 
 use std::fmt::Display;
 
