@@ -1,4 +1,8 @@
-//! The coordinator of versioned objects.
+//! The [`Coordinator`]: runs the reads and writes of clients on the replicas of their keys.
+//!
+//! An *object* is a key with its siblings, the values that were written concurrently. Each value is
+//! named by a *dot*, the unique id of its write. Quorums, hints and read repair do not depend on
+//! the kind of value, and are left to [`replication::Coordinator`].
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -2,7 +2,8 @@
 //! making a second one.
 //!
 //! The node that coordinated a write remembers it, and so does each replica that got a copy. A
-//! retry through any of them finds the first attempt, and sends its dot again.
+//! retry through any of them finds the first attempt, and sends the value again with the same dot,
+//! the unique id of the write.
 //!
 //! The cache is in memory and bounded, so a retry may miss the first attempt and get a second dot.
 //! Replicas then merge the two values into one by their [marks](dynamokv_vclock::Attempt).

@@ -1,4 +1,8 @@
-//! The value of a key as replicas exchange it, and its way through a [`ReplicaTransport`].
+//! The value of a key as replicas exchange it, and the adapter that sends it through a
+//! [`ReplicaTransport`].
+//!
+//! A *state* is the siblings of a key with their causal context. A *delta* is the state that one
+//! write produces, which each replica merges into its own.
 
 use std::sync::Arc;
 use std::time::Duration;

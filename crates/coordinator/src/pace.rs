@@ -1,4 +1,5 @@
-//! The [pacer] of a node with its clock, which all background work shares.
+//! Throttles the background work of a node: runs the [pacer] with the clock. All background work
+//! shares its rate.
 
 mod pacer;
 

@@ -73,8 +73,9 @@ impl PutRequest {
     }
 }
 
-/// What a write asks beyond its [`PutRequest`]. All nodes must know marks before any of it is used:
-/// see [`ObjectStore::begin_marks`](dynamokv_storage::ObjectStore::begin_marks).
+/// The options of a write beyond those of its [`PutRequest`]. None may be used before all nodes
+/// support *marks*, which name the request of a value: see
+/// [`ObjectStore::begin_marks`](dynamokv_storage::ObjectStore::begin_marks).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]

@@ -1,4 +1,5 @@
-//! The durable hint log: the keys that this node holds for other nodes.
+//! The durable log of hinted handoff: the keys that this node holds for replicas that have missed a
+//! write. [`HintLog`] describes how hints are written and deleted.
 
 use std::collections::BTreeSet;
 use std::fmt;

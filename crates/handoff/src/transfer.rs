@@ -1,5 +1,8 @@
 //! Scheduler of streaming: which partition a node fetches next, from which source, and when it has
 //! everything.
+//!
+//! A *source* is a node from which a partition is copied, and a *page* is the batch of objects that
+//! one request returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;

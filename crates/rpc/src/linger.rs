@@ -1,4 +1,5 @@
-//! Whether a message waits for further requests before it is sent.
+//! Batching of messages to other nodes: decides whether a message *lingers*, that is, waits briefly
+//! for further requests before it is sent.
 
 /// After requests have overlapped, so many messages linger. The second one begins the next burst,
 /// whose first request finds no other in progress.

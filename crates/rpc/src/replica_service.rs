@@ -1,4 +1,4 @@
-//! Answers the peers of a store of your own.
+//! Serves the calls of other nodes, for programs that build their own store from these crates.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The boundary between an outbox and the place that keeps its messages.
+//! The trait [`Store`], by which an outbox saves, reads and removes its messages.
 
 use crate::Error;
 

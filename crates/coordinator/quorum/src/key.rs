@@ -1,4 +1,4 @@
-//! Keys that have a place on the ring.
+//! The trait of keys that map to a token, their position on the ring.
 
 use std::hash::Hash;
 use std::sync::Arc;

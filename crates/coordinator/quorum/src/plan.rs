@@ -8,6 +8,9 @@
 //!
 //! Invariant: a write gets a plan only if the live nodes could make up W in every set. So a write
 //! without a plan has stored nothing, and fails as "not applied" instead of "unknown".
+//!
+//! joiner stands in for the current ring only once reads have left it => A joining node is a
+//! fallback for the current ring only once reads have moved to the next one
 
 use std::collections::BTreeSet;
 use std::fmt;

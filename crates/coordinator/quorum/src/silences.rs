@@ -1,11 +1,11 @@
 //! Which peers are *quiet*: they owe an answer, and have sent nothing for a few of their usual
 //! round trips, while others answer. Requests ask such a peer last, long before a timeout would.
 //!
-//! Whoever waits for a peer [checks](Silences::check) it, and its next answer ends the state. A
-//! peer with a long queue keeps answering, and so is never quiet. The state also ends by itself,
-//! since a peer that is asked last may have no occasion to answer.
+//! A request that waits for a peer [checks](Silences::check) it, and the peer's next answer ends
+//! the state. A peer with a long queue keeps answering, and so is never quiet. The state also ends
+//! by itself, since a peer that is asked last may have no occasion to answer.
 //!
-//! Invariant: this changes only whom a request asks, and when. No quorum depends on it.
+//! Invariant: this changes only which peers a request asks, and when. No quorum depends on it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;

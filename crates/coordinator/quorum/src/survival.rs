@@ -1,5 +1,6 @@
-//! What the loss of one zone or node stops, and which acknowledged writes the loss of a zone can
-//! lose. A pure function of the ring, the nodes that are down, and the quorums.
+//! Predicts which requests fail after the loss of one zone or node, and which acknowledged writes
+//! the loss of a zone can destroy. It is a pure function of the ring, the nodes that are down, and
+//! the quorums.
 //!
 //! - Requests *stop* if some remaining node cannot make their quorum, although it reaches all
 //!   others that remain.
@@ -8,6 +9,9 @@
 //!
 //! Invariant: both are exact for [`PutOp`](crate::PutOp) and [`ReadOp`](crate::ReadOp) on unchanged
 //! members.
+//!
+//! A *site* is the number of replicas, live replicas and fallbacks that one zone has for a
+//! partition. The *spread* of a partition is the list of its sites.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,8 @@
 //!
 //! A node may enter the next stage of a membership change only when none of its operations still
 //! follows the rules of the stage before.
+//!
+//! A *phase* is the number in a node's view that grows with each such stage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Errors of a start. Those of requests are [`QuorumError`](crate::QuorumError).
+//! The errors of starting a coordinator. The errors of requests are
+//! [`QuorumError`](crate::QuorumError).
 
 use crate::{ReplicaError, StoreError, outbox, ring};
 

@@ -1,7 +1,7 @@
 //! A batch of writes that this node coordinates.
 //!
-//! Each write is admitted, gets its dot, and is stored here without a sync. [`OwnWrites::run`] then
-//! sends all of them to the other replicas while this node syncs once.
+//! Each write is admitted, gets its dot (its unique id), and is stored here without a sync.
+//! [`OwnWrites::run`] then sends all of them to the other replicas while this node syncs once.
 //!
 //! Invariant: this node's copy counts towards W only after that sync.
 

@@ -1,3 +1,5 @@
+//! The error type of this crate.
+
 use dynamokv_ring::Token;
 
 /// An invalid message or an invalid saved tree. Nothing was changed.

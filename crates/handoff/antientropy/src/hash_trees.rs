@@ -1,3 +1,8 @@
+//! The Merkle trees of a node, by which two replicas find the keys in which they differ.
+//!
+//! A *token* is the hash that places a key on the ring. The tokens are divided into 4,096 equal
+//! *buckets*, each with its own leaves. A *sum* is the XOR of the hashes of some keys.
+
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use core::ops::Range;

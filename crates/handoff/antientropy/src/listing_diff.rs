@@ -1,3 +1,6 @@
+//! Finds the keys that differ between two nodes, once the Merkle trees have narrowed the search to
+//! some token ranges. A *listing* is the hashes of one node's keys in these ranges.
+
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 

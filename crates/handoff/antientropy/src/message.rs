@@ -1,5 +1,5 @@
-//! Messages of an exchange between two replicas. One node sends requests and applies the responses;
-//! the other one keeps no state.
+//! Messages of an *exchange*: one round of anti-entropy between two replicas. The node that *leads*
+//! it sends requests and applies the responses; the other one keeps no state.
 
 use alloc::vec::Vec;
 use dynamokv_ring::{NodeId, PartitionId, Token};
@@ -114,7 +114,7 @@ pub enum Sums {
     /// The responding node has larger leaves, so the keys must be listed.
     TooFine,
     /// The responding node has not built the subtree yet, or does not own it. The request can be
-    /// repeated later.
+    /// retried later.
     NotReady,
 }
 

@@ -1,3 +1,5 @@
+//! Names a subtree of the Merkle trees by the leading bits that its tokens share.
+
 use core::fmt;
 
 use dynamokv_ring::{Token, TokenRange};

@@ -1,3 +1,5 @@
+//! Sets of tokens, as sorted lists of ranges.
+
 use alloc::vec::Vec;
 use dynamokv_ring::{Token, TokenRange};
 

@@ -1,5 +1,6 @@
-//! Any coordinator, with its membership and transport, as one type. So the tasks have no type
-//! parameters, and are compiled once. That costs an allocation for each call to another node.
+//! Type erasure: wraps any coordinator, with its membership and transport, in one type. So the
+//! tasks of repair have no type parameters, and are compiled once. That costs an allocation for
+//! each call to another node.
 
 use std::sync::Arc;
 use std::time::Duration;

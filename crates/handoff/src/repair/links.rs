@@ -1,7 +1,8 @@
-//! What repair has learnt of the link to each node, and what it sends there now.
+//! Adapts the page size of repair to the network link to each node, and tracks the deliveries of
+//! large entries that are under way on it.
 //!
 //! A call that takes its whole timeout makes the following pages smaller, and quick ones let them
-//! grow again. So data also crosses a thin link whose transport cannot tell that bytes move.
+//! grow again. So data also crosses a slow link whose transport cannot tell that bytes move.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

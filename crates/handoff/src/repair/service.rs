@@ -1,4 +1,4 @@
-//! Answers the repair of other nodes.
+//! Answers the requests that the repair tasks of other nodes send to this node.
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, ReplicaError, View};

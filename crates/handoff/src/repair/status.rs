@@ -1,4 +1,4 @@
-//! The reports of one task to its host.
+//! Reports the events of one repair task to its *host*, the program that runs repair.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What all tasks of repair share.
+//! [`Repair`]: the state and the helpers that all background tasks of repair share.
 
 use std::sync::Arc;
 use std::time::Duration;

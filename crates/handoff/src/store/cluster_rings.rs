@@ -1,4 +1,7 @@
 //! Turns the ring state that gossip spreads into the view by which a coordinator routes.
+//!
+//! The *ring state* is the members of the current ring, and the open membership change if there is
+//! one. A node's *mark* is the stage of a change that it has entered.
 
 use std::sync::Arc;
 

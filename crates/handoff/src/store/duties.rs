@@ -1,4 +1,6 @@
-//! What a store does for each stage of a membership change.
+//! What a store does when a membership change calls on it: it saves the ring state, routes by the
+//! new rings, waits for earlier operations, fetches the partitions that it gains, and hands over
+//! those that it loses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

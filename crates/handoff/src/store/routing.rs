@@ -1,4 +1,5 @@
-//! The [`View`] by which a store routes: the rings of the driver, and the live nodes of gossip.
+//! The [`View`] by which a store routes: the rings that the present stage of a membership change
+//! calls for, and the nodes that gossip counts as live.
 //!
 //! A node that is down stays in the ring, so a failure moves no data.
 

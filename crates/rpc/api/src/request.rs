@@ -1,4 +1,4 @@
-//! Requests.
+//! The requests that a [`Store`](crate::Store) serves, independent of any wire protocol.
 
 use std::time::Duration;
 

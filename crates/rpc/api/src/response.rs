@@ -1,4 +1,4 @@
-//! Responses.
+//! The responses of a [`Store`](crate::Store), independent of any wire protocol.
 
 use bytes::Bytes;
 

@@ -1,4 +1,8 @@
 //! Idempotency keys that name a slot and a rising number.
+//!
+//! A caller uses one *slot* for each write that it has in progress, and reuses it with the next
+//! number once the outcome is known. That bounds what a linearizable key must remember of the
+//! caller.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,4 +1,4 @@
-//! Converts what nodes and clients both speak of to protobuf messages and back.
+//! Converts the types that both nodes and clients use to protobuf messages, and back.
 
 use dynamokv_quorum::{Answer, AnswerKind, ErrorKind};
 use dynamokv_ring::NodeId;

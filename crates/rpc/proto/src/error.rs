@@ -1,3 +1,5 @@
+//! The error type of this crate.
+
 /// Errors in encoded data and messages, and of the server.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

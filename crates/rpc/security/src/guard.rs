@@ -1,4 +1,5 @@
-//! Decides who may send which request.
+//! Authentication and authorization: identifies a caller by its certificate or token, and decides
+//! whether it may send a request.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The refusals of a guard.
+//! The failures with which a server refuses a caller.
 
 use dynamokv_api::{ErrorKind, Failure, Reason};
 

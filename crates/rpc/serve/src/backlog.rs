@@ -1,4 +1,5 @@
-//! Takes a connection through a pause of the process, if its codec refuses late writes.
+//! Keeps a connection open across a pause of the process, if its codec (the protocol handler)
+//! refuses late writes. [`Freshness`] tells the codec which writes are late.
 //!
 //! The connection is *late* from the pause on, until the process has settled and the codec has read
 //! all that waited. It is then fresh again, and needs no reconnection.

@@ -1,4 +1,9 @@
-//! Whether the data of a connection may have waited while this process was paused.
+//! Tracks whether the data of a connection may have waited while this process was paused, for
+//! example while its machine was suspended.
+//!
+//! A connection is *fresh* if the process has not paused since it was accepted, and *late*
+//! otherwise. A late write must not begin: its sender may have retried it on another node, and it
+//! could bring back a value that was since replaced.
 
 use std::future::poll_fn;
 use std::pin::pin;

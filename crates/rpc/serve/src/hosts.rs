@@ -1,4 +1,5 @@
-//! Keeps the pages in a browser from a port that asks for no identity.
+//! Protects a port without authentication from requests that a foreign web page makes a browser
+//! send (cross-site requests and DNS rebinding), by checking the headers `Host` and `Origin`.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,6 @@
 //! Threads for heavy work, shared fairly among keyspaces.
+//!
+//! A *lane* is a permit to run one heavy job beside the threads that serve requests.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

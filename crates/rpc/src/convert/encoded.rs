@@ -1,7 +1,8 @@
-//! The calls that the node encodes itself.
+//! Calls between nodes that reach this crate as opaque bytes: requests to Paxos acceptors, and
+//! other peer requests.
 //!
-//! They share the replication stream, whose messages are released and cannot grow. So each travels
-//! as the `delta` of a request without a key, and its answer as the `state` of a copy.
+//! They share the replication stream, whose messages are part of a release and cannot grow. So each
+//! travels as the `delta` of a request without a key, and its answer as the `state` of a copy.
 
 use bytes::Bytes;
 use dynamokv_coordinator::ReplicaError;

@@ -1,4 +1,5 @@
-//! The stream to each node, found without the address book or the pool.
+//! Caches the send queue of the replication stream to each node, so that a request needs no look-up
+//! in the address book or the connection pool.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! Calls to other nodes.
+//! [`Peers`], the gRPC client by which a node calls the other nodes.
+//!
+//! Reads and writes of replicas share one *replication stream* to each node. Large copies and the
+//! reads of repair are calls of their own, on a second connection for *bulk* transfers.
 
 mod background;
 mod channel;

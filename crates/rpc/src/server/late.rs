@@ -1,5 +1,6 @@
-//! Calls that may have waited while this process was paused. Reads are served. All others are
-//! refused before they begin, since their sender may have gone on elsewhere.
+//! Handles *late* calls: those that may have waited while this process was paused. Reads are
+//! served. All others are refused before they begin, since their sender may have retried them on
+//! another node.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,4 +1,5 @@
-//! Tells by the path of a call whom it serves.
+//! Tells from the path of a gRPC call which service it is for, such as one for clients or one for
+//! other nodes.
 
 use crate::pb::dynamo_rpc_server::SERVICE_NAME as PEERS;
 use crate::pb::items_server::SERVICE_NAME as ITEMS;

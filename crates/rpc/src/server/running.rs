@@ -1,3 +1,5 @@
+//! Runs the gRPC server in a task of its own.
+
 use std::time::Duration;
 
 use dynamokv_serve::{Listener, Running};

@@ -1,4 +1,4 @@
-//! The store in a directory.
+//! The durable store of an outbox: an append-only log in a directory.
 
 mod disk;
 mod frame;

@@ -1,4 +1,5 @@
-//! Brings the outcomes of a batch to its caller, and lets the rest of its work go on after them.
+//! Returns the outcomes of a batch of operations to its caller as a stream. Work that is left after
+//! the last outcome, such as copies for the remaining replicas, goes on in a task of its own.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

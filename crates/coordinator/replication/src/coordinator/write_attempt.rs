@@ -1,8 +1,8 @@
-//! One attempt of a write, as a slot of a batch.
+//! One attempt of a write, which the [driver](super::driver) runs as one operation of a batch.
 //!
-//! It carries out the actions of a [`PutOp`], and has two deadlines. At that of the caller it gives
-//! its outcome. At that of the copies, which may be later, it writes a hint on this node for each
-//! owner that has neither a copy nor a fallback with one.
+//! It carries out the actions of a [`PutOp`], and has two deadlines. At the caller's deadline it
+//! reports its outcome. At the deadline for the copies, which may be later, it writes a hint on
+//! this node for each owner that has neither a copy nor a fallback with one.
 
 use std::time::Duration;
 

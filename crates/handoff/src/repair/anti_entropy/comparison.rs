@@ -1,5 +1,10 @@
-//! One comparison with one peer: first spans of partitions, then single ones, and then the repair
-//! of those that differ.
+//! One anti-entropy comparison with one peer. It compares hashes of whole runs of partitions
+//! ([spans](super::partition_sums)), then the hashes of single partitions, and then repairs the
+//! partitions that differ.
+//!
+//! Of two owners of a partition, one *leads*: it sends the requests. A partition is being
+//! *refilled* while this node may have lost writes to it, and is *[busy](super::busy)* while it
+//! keeps changing.
 
 use dynamokv_antientropy::{Prefix, Verdict};
 use dynamokv_coordinator::{ReplicaError, View};

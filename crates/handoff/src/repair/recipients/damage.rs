@@ -1,4 +1,4 @@
-//! Replaces damaged records by what all owners have.
+//! Replaces damaged records of this node with the copies that the owners of their keys have.
 //!
 //! Anti-entropy does so for the partitions that a node owns, but with one other owner at a time.
 

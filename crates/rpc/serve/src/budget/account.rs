@@ -1,4 +1,4 @@
-//! The part of the budget that one connection uses.
+//! An account: the part of the memory budget that one connection uses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};

@@ -1,4 +1,4 @@
-//! The bytes of one buffer in the budget.
+//! A charge: the bytes that one buffer takes from the memory budget.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

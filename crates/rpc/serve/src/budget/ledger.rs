@@ -1,8 +1,13 @@
-//! Decides which charges fit, which one is next, and which connections must close.
+//! The bookkeeping of the memory budget: decides which charges fit, which waiting one is granted
+//! next, and which stalled connections must close.
 //!
-//! Each purpose has a share of its own, since a request keeps its memory while it waits for that of
-//! its reply. Small charges have a further share, which large ones never take. And the keyspace
-//! whose replies take the most cannot keep the others from a reserve of theirs.
+//! A *charge* is the bytes that one buffer takes from the budget, and an *account* has the charges
+//! of one connection. To *book* a charge is to count it as used.
+//!
+//! Each [`Purpose`] has its own share of the budget, since a request keeps its memory while it
+//! waits for the memory of its reply. Small charges have a further share, which large ones never
+//! take. And the keyspace whose replies take the most cannot keep the others from a reserve of
+//! theirs.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,7 +21,8 @@ use tokio::time::Instant;
 pub(super) const SMALL_BYTES: usize = 64 << 10;
 /// An account with no more than this holds next to nothing: one call with a short value.
 const LITTLE_BYTES: usize = 24 << 10;
-/// Time without progress after which a connection that owes some has stalled.
+/// Time without progress after which a connection has stalled, if it holds memory that only its
+/// client can release.
 pub(super) const STALL: Duration = Duration::from_secs(2);
 /// Longest wait for memory. It outlasts the connections that stall.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -155,7 +161,7 @@ struct Balance {
     progress_at: Instant,
     /// Until then large charges do not wait, since one has waited in vain. Otherwise a pipeline
     /// would take minutes to fail.
-    impatient_until: Instant,
+    fail_fast_until: Instant,
     /// Closes the connection; `None` once that is under way.
     evict: Option<Arc<Notify>>,
 }
@@ -210,7 +216,7 @@ impl Ledger {
             held: Tally::default(),
             awaited: 0,
             progress_at: now,
-            impatient_until: now,
+            fail_fast_until: now,
             evict: Some(evict),
         };
         self.balances.insert(account, balance);
@@ -241,6 +247,7 @@ impl Ledger {
     pub(super) fn try_book(&mut self, change: Change, now: Instant) -> Option<Entry> {
         let first = self.queues[change.to.purpose as usize].keys().next();
         let is_first = || first.is_none_or(|(rank, _)| self.rank(change) < *rank);
+        // A change that does not grow is always admitted, since it needs no further memory.
         let is_admitted = change.to.bytes <= change.from.bytes
             || self.fits_as_small(change)
             || self.fits(change) && is_first()
@@ -292,9 +299,9 @@ impl Ledger {
         };
 
         if now >= deadline || balance.has_stalled(now) {
-            balance.impatient_until = now + WAIT_MAX;
+            balance.fail_fast_until = now + WAIT_MAX;
         }
-        now >= balance.impatient_until
+        now >= balance.fail_fast_until
     }
 
     /// Closes stalled connections, the largest first, until their memory covers what the others

@@ -1,4 +1,5 @@
-//! The memory of requests that are being read, and of replies that are not sent yet.
+//! The memory budget of a server: it limits the memory of requests that are being read, and of
+//! replies that are not sent yet.
 //!
 //! Each connection has an [`Account`], and each buffer a [`Charge`] on it. [`ledger`] decides which
 //! charges fit, [`forecast`] how large a reply may become, and [`metered`] starts a request once
