@@ -114,8 +114,8 @@ pub struct RangeRequest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum CollectStep {
-    /// Confirm for which tombstones it holds nothing older. Every member is asked; an owner must have
-    /// exactly the same state, synced.
+    /// Confirm for which tombstones it holds nothing older. Every member is asked; an owner must
+    /// have exactly the same state, synced.
     Confirm,
     /// Delete them.
     Drop,

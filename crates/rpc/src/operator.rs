@@ -22,9 +22,9 @@ pub use crate::shortage::Shortage;
 /// since the Unix epoch. The details of a member have it.
 pub const KEY_ROLLBACK_ENDS: &str = "rollback-ends-s";
 
-/// The gRPC metadata key of the checkpoint by which a restore starts or resumes. Its value says what
-/// is restored, for the events and the audit log. A checkpoint with an empty text ends the restore,
-/// as finished unless the value is `abandoned`.
+/// The gRPC metadata key of the checkpoint by which a restore starts or resumes. Its value says
+/// what is restored, for the events and the audit log. A checkpoint with an empty text ends the
+/// restore, as finished unless the value is `abandoned`.
 pub const RESTORE_HEADER: &str = "x-dynamokv-restore";
 
 /// A node that is silent for this time while a response is awaited is probed.
@@ -73,8 +73,8 @@ impl Link {
         }
     }
 
-    /// Makes a node of another cluster refuse the calls. The link reconnects by itself, to whichever
-    /// node then has its address.
+    /// Makes a node of another cluster refuse the calls. The link reconnects by itself, to
+    /// whichever node then has its address.
     #[must_use]
     pub fn in_cluster(self, id: Option<u64>) -> Self {
         let cluster = id.and_then(|id| cluster_id::format(id).parse().ok());
@@ -290,7 +290,8 @@ where
     }
 }
 
-/// Returns the innermost cause of a failed connection: the error of the operating system, or of TLS.
+/// Returns the innermost cause of a failed connection: the error of the operating system, or of
+/// TLS.
 pub fn root_cause(error: &dyn std::error::Error) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {

@@ -32,8 +32,8 @@ impl Backoff {
     }
 
     /// A share of the wait [`after`](Self::after) this number of failures, from none to nearly all
-    /// of it, as the lowest 10 bits of `random` choose. So rivals that failed together do not return
-    /// together.
+    /// of it, as the lowest 10 bits of `random` choose. So rivals that failed together do not
+    /// return together.
     #[must_use]
     pub fn jittered(self, failures: u32, random: u64) -> Duration {
         const SHARES: u32 = 1_024;

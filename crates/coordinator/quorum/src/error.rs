@@ -114,8 +114,8 @@ pub enum ReplicaError {
 pub enum ErrorKind {
     /// The request is wrong and will never succeed. Nothing was done.
     Invalid,
-    /// The state of the data does not allow it, as with too many siblings or a limit that is reached.
-    /// Change that first.
+    /// The state of the data does not allow it, as with too many siblings or a limit that is
+    /// reached. Change that first.
     Precondition,
     /// Not applied; retry later.
     NotApplied,

@@ -1,7 +1,7 @@
 //! The error of a DynamoKV node.
 //!
-//! A new cause gets its name in `dynamokv-api` and travels as [`Error::Reported`], so that this crate
-//! does not grow with the product.
+//! A new cause gets its name in `dynamokv-api` and travels as [`Error::Reported`], so that this
+//! crate does not grow with the product.
 
 use std::time::Duration;
 
@@ -161,7 +161,8 @@ pub enum Error {
         "keyspace: it was not created, or was dropped; correct the name, or run `dynamokv keyspace create NAME`"
     )]
     KeyspaceUnknown,
-    /// This node does not know the keyspaces of the cluster yet. Nothing was done; ask another node.
+    /// This node does not know the keyspaces of the cluster yet. Nothing was done; ask another
+    /// node.
     #[error("this node has no copy of the cluster's catalog yet; retry later or on another node")]
     NoCatalog,
     /// No majority of the owners of a linearizable key has voted. **Not applied**; retry later.
@@ -195,7 +196,8 @@ pub enum Error {
         /// Requests a second, for all nodes together.
         limit: u64,
     },
-    /// The value would outlive the `ttl-max` of its keyspace. Nothing was done; correct the request.
+    /// The value would outlive the `ttl-max` of its keyspace. Nothing was done; correct the
+    /// request.
     #[error("ttl: values of this keyspace must expire within {limit_s} s, its `ttl-max`")]
     TtlTooLong {
         /// The longest ttl, in seconds.

@@ -178,12 +178,13 @@ pub struct WritePlan {
 }
 
 impl WritePlan {
-    /// Plans a write of `token`. `quorums` has a W for each ring to which writes go, in the order of
+    /// Plans a write of `token`. `quorums` has a W for each ring to which writes go, in the order
+    /// of
     /// [`View::copies_kept`]: one, unless the members are changing.
     ///
     /// # Errors
-    /// [`QuorumError::Unavailable`] if too few live nodes are known to reach W in every set. Nothing
-    /// was written then.
+    /// [`QuorumError::Unavailable`] if too few live nodes are known to reach W in every set.
+    /// Nothing was written then.
     pub fn of(
         view: &Arc<View>,
         token: Token,

@@ -12,8 +12,8 @@
 //! write. It counts fallbacks only when no more owners can answer: each has failed, counts as down,
 //! or was silent until the call of `stop_waiting`.
 //!
-//! The writes that a [full](ReadOp::set_full) owner has refused may be on just one other owner and on
-//! fallbacks. So its answer counts only beside one that could have them, or beside those of all
+//! The writes that a [full](ReadOp::set_full) owner has refused may be on just one other owner and
+//! on fallbacks. So its answer counts only beside one that could have them, or beside those of all
 //! owners.
 //!
 //! Invariant: a successful read has merged the answers of at least R different nodes. A strict read

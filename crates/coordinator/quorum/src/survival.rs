@@ -98,8 +98,8 @@ struct ZoneShare {
     partitions: Share,
 }
 
-/// The partitions that have a replica in a zone or on a node: their number by their spread, and then
-/// by their site in that zone.
+/// The partitions that have a replica in a zone or on a node: their number by their spread, and
+/// then by their site in that zone.
 type Share = BTreeMap<Spread, BTreeMap<Site, u32>>;
 
 /// The sites of a partition, in ascending order.
@@ -194,7 +194,8 @@ impl<'a> Survival<'a> {
         self.stops_admin_commands_without(is_lost)
     }
 
-    /// Returns whether admin commands stop without the nodes that are down, and those that are lost.
+    /// Returns whether admin commands stop without the nodes that are down, and those that are
+    /// lost.
     pub fn stops_admin_commands_without(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
         let members = self.ring.members();
         let remains = |id: NodeId| self.live.contains_key(&id) && !is_lost(id);
@@ -257,7 +258,8 @@ impl<'a> Survival<'a> {
         total
     }
 
-    /// Returns the numbers of partitions by their spread, and by their site in a zone if they have one.
+    /// Returns the numbers of partitions by their spread, and by their site in a zone if they have
+    /// one.
     fn groups(&self, zone: &Zone) -> Vec<(&Spread, Option<Site>, u32)> {
         let share = self.zones.get(zone).map(|share| &share.partitions);
         let mut groups = Vec::new();

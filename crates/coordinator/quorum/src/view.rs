@@ -101,7 +101,8 @@ pub enum Refusal {
         /// The change number that the sender must have seen.
         required: u64,
     },
-    /// The replica does not own the partition of the key. The sender updates its view, then retries.
+    /// The replica does not own the partition of the key. The sender updates its view, then
+    /// retries.
     #[error("this node is not a replica of the key; gossip, then retry")]
     NotOwner,
     /// The sender belongs to another cluster. Its addresses or its members are wrong.

@@ -260,8 +260,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         self.shared.note_end(node, None, result, asked);
     }
 
-    /// Admits a request that the caller coordinates itself, within the limits of all others. Returns
-    /// its deadline, and a guard to hold while it is in progress.
+    /// Admits a request that the caller coordinates itself, within the limits of all others.
+    /// Returns its deadline, and a guard to hold while it is in progress.
     ///
     /// # Errors
     /// [`QuorumError::NotMember`], [`QuorumError::Timeout`] or [`QuorumError::Overloaded`].

@@ -15,8 +15,8 @@ pub trait Store: Send + Sync + 'static {
     /// The values.
     type Value: Merge;
 
-    /// Returns the value of each key, in order: `Found::from(value)`, with `None` for a key that was
-    /// never written. It runs on the task of the request, so it must not block for long.
+    /// Returns the value of each key, in order: `Found::from(value)`, with `None` for a key that
+    /// was never written. It runs on the task of the request, so it must not block for long.
     fn get(
         &self,
         reads: &[Read<&Self::Key>],

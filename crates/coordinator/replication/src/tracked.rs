@@ -174,7 +174,8 @@ impl<S: Listing> Store for Tracked<S> {
         &self,
         request: Transfer<S::Key>,
     ) -> Result<Page<S::Key, S::Value>, StoreError> {
-        // The sources are read before the values: a page that names no former member has their data.
+        // The sources are read before the values: a page that names no former member has their
+        // data.
         self.add_sources(&request.sources).await?;
         let sources = self.sources().await;
 

@@ -26,8 +26,8 @@
 //!
 //! # Format 1
 //!
-//! Keys and values have the [encoding](crate::replication::outbox::encoding) of the outbox, so equal
-//! keys must serialise equally.
+//! Keys and values have the [encoding](crate::replication::outbox::encoding) of the outbox, so
+//! equal keys must serialise equally.
 //!
 //! | family | key | value |
 //! |---|---|---|
@@ -55,8 +55,8 @@ pub const FAMILIES: [Family; 3] = [Family::DEFAULT, Family::HINTS, Family::META]
 const RING: &[u8] = b"replication/ring";
 
 /// Opens the two stores of a node. If the engine has lost synced writes, the next `rebalance`
-/// refills it. If it finds damage later, requests for those keys fail on this node: start it with an
-/// empty engine.
+/// refills it. If it finds damage later, requests for those keys fail on this node: start it with
+/// an empty engine.
 ///
 /// # Errors
 /// [`SetupError::Store`] if the engine fails, or lacks one of the [`FAMILIES`].

@@ -172,9 +172,9 @@ impl<T: Transport> Store<T> {
         })
     }
 
-    /// Declares another node dead, which cannot be undone. It leaves [`members`](Self::members) when
-    /// its keys have new copies. The call waits for up to 10 s until the node counts as down, and
-    /// until this one has run for 10 s.
+    /// Declares another node dead, which cannot be undone. It leaves [`members`](Self::members)
+    /// when its keys have new copies. The call waits for up to 10 s until the node counts as down,
+    /// and until this one has run for 10 s.
     ///
     /// # Errors
     /// [`Error::Change`] if the node is live or unknown, or too few members would remain: more than
@@ -289,7 +289,8 @@ fn change_config(config: Config) -> ChangeConfig {
     }
 }
 
-// This module is the edge of a program, so it reads the clock and the randomness that the parts take.
+// This module is the edge of a program, so it reads the clock and the randomness that the parts
+// take.
 
 #[allow(clippy::disallowed_methods)]
 fn now_ms() -> u64 {

@@ -27,8 +27,8 @@ const GOSSIP_TIMEOUT: Duration = Duration::from_secs(5);
 pub trait ByteTransport: Send + Sync + 'static {
     /// Passes `request` to [`Responder::answer`] of the node at `address`, and returns the result.
     ///
-    /// Calls are concurrent, and none may wait for another. A message may have all siblings of a key,
-    /// and several megabytes beside them. The caller sets the timeout: it drops the future.
+    /// Calls are concurrent, and none may wait for another. A message may have all siblings of a
+    /// key, and several megabytes beside them. The caller sets the timeout: it drops the future.
     ///
     /// # Errors
     /// Use the kind `ConnectionRefused` only if the request was not sent. Any other means that the

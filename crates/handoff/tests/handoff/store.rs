@@ -105,7 +105,8 @@ impl Cluster {
         self.nodes.remove(name).unwrap().view().me
     }
 
-    /// Adds a number to half of the keys. The others reach a new owner only if they are moved there.
+    /// Adds a number to half of the keys. The others reach a new owner only if they are moved
+    /// there.
     async fn write(&mut self, through: &str) {
         let keys = if self.writes == 0 { KEYS } else { KEYS / 2 };
         for key in (0..keys).map(|key| key.to_string()) {

@@ -32,7 +32,8 @@ impl ClusterSettings {
     /// Greatest size of the text form, in bytes.
     pub const BYTES_MAX: usize = 4_096;
 
-    /// Name of the setting that is `on` while a keyspace of the cluster is linearizable. No operator sets it.
+    /// Name of the setting that is `on` while a keyspace of the cluster is linearizable. No
+    /// operator sets it.
     pub const HAS_LINEARIZABLE: &str = "has-linearizable-keyspaces";
 
     /// Name of the setting that is `on` once requests for keyspaces that were not created are

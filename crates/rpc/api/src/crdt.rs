@@ -62,8 +62,8 @@ pub enum Action {
         /// The least name.
         from: Bytes,
     },
-    /// Adds to a counter or to a field of a map, and returns it as the read before has seen it, plus
-    /// the amount. It must not be sent again after an unknown outcome: it could count twice.
+    /// Adds to a counter or to a field of a map, and returns it as the read before has seen it,
+    /// plus the amount. It must not be sent again after an unknown outcome: it could count twice.
     Add {
         /// The field; empty for a counter.
         name: Bytes,

@@ -177,9 +177,10 @@ impl Failure {
         self.present_version.is_some() || matches!(self.reason, NotANumber | OutOfBounds | Settled)
     }
 
-    /// Returns the failure of a write whose retry has failed like this. That the retry had no effect
-    /// says nothing of the earlier attempts, so the outcome is [unknown](Self::into_unknown). A
-    /// failure that another retry would not mend stays, or the caller would never stop.
+    /// Returns the failure of a write whose retry has failed like this. That the retry had no
+    /// effect says nothing of the earlier attempts, so the outcome is
+    /// [unknown](Self::into_unknown). A failure that another retry would not mend stays, or the
+    /// caller would never stop.
     #[must_use]
     pub fn of_retry(self) -> Self {
         match self.kind {
@@ -188,8 +189,8 @@ impl Failure {
         }
     }
 
-    /// Returns a failure of any kind as an unknown outcome, since an earlier attempt may be applied.
-    /// The reason stays: it tells a client whether to try another node.
+    /// Returns a failure of any kind as an unknown outcome, since an earlier attempt may be
+    /// applied. The reason stays: it tells a client whether to try another node.
     #[must_use]
     pub fn into_unknown(self) -> Self {
         match self.kind {

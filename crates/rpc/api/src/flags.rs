@@ -36,7 +36,8 @@ pub struct Write {
     pub touch: bool,
     /// Adds to the number in a linearizable key; see [`increment`](Self::increment).
     pub increment: Option<Increment>,
-    /// Whether this only ends the write with the same idempotency key; see [`settle`](Self::settle).
+    /// Whether this only ends the write with the same idempotency key; see
+    /// [`settle`](Self::settle).
     pub settle: bool,
     /// In a retry: the time since the first attempt was sent. Implies `repeated`.
     pub age: Option<Duration>,

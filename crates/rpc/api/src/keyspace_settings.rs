@@ -62,7 +62,8 @@ pub struct KeyspaceSettings {
     pub last_writer: bool,
     /// Each key is a register that a majority of its owners decides. It stays so until a drop.
     pub linearizable: bool,
-    /// Transactions, renames and `MSET` of Redis clients may have several keys, and are then not atomic.
+    /// Transactions, renames and `MSET` of Redis clients may have several keys, and are then not
+    /// atomic.
     pub non_atomic: bool,
     /// Redis clients may use `NX` and `XX`, although two of them can both succeed.
     pub non_exclusive_nx: bool,
@@ -262,7 +263,8 @@ impl KeyspaceSettings {
         LISTED_APART.contains(&setting).then_some(keyspace)
     }
 
-    /// Reads a listing. `words` is the value of `keyspace/NAME`, and `value_of` looks other names up.
+    /// Reads a listing. `words` is the value of `keyspace/NAME`, and `value_of` looks other names
+    /// up.
     ///
     /// # Errors
     /// As for [`with`](Self::with).

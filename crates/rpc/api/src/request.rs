@@ -86,8 +86,8 @@ pub struct ListKeys {
     pub limit: Option<u32>,
     /// Whether the keys that have items are listed, instead of those that have a value.
     pub partition_keys: bool,
-    /// Whether every key is listed, with its [types](crate::Keys::types). That takes a read for each
-    /// key that has more than a value. It excludes `partition_keys`.
+    /// Whether every key is listed, with its [types](crate::Keys::types). That takes a read for
+    /// each key that has more than a value. It excludes `partition_keys`.
     pub with_types: bool,
 }
 

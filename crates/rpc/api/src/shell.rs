@@ -2,7 +2,8 @@
 
 use std::fmt::Display;
 
-/// Returns a command of the program, or a part of one. Each value becomes one word of a POSIX shell.
+/// Returns a command of the program, or a part of one. Each value becomes one word of a POSIX
+/// shell.
 ///
 /// The template cannot name a variable, so no value gets past the quoting.
 ///

@@ -8,8 +8,8 @@ pub const REGISTER: ActorId = ActorId::new(0, Epoch(0));
 /// Marks the context of a key without a value, which a condition names by the version 0.
 pub const ABSENT: Dot = Dot::new(ActorId::new(0, Epoch(1)), 1);
 
-/// Returns the `if_version` that a context stands for; `None` unless it is an intact context of this
-/// linearizable key.
+/// Returns the `if_version` that a context stands for; `None` unless it is an intact context of
+/// this linearizable key.
 pub fn version_in(context: &[u8], keyspace: &str, key: &[u8]) -> Option<u64> {
     let seen = ContextToken::open(context, named(keyspace), key).ok()?;
     if seen.covers(&ABSENT) {

@@ -1,5 +1,5 @@
-//! Converts the operations of `Kv` to calls of `Store`, and their replies to results. These lack some
-//! fields of a reply. In `Kv`, the context of a linearizable key is a condition.
+//! Converts the operations of `Kv` to calls of `Store`, and their replies to results. These lack
+//! some fields of a reply. In `Kv`, the context of a linearizable key is a condition.
 
 use dynamokv_api::Failure;
 use dynamokv_api::versions::version_in;

@@ -73,7 +73,8 @@ impl ClientSecurity {
     }
 
     /// Identifies the client by a token, which is sent with each request. Connections to other
-    /// machines then fail without TLS, unless [`plain_text`](Self::plain_text) or a mode allows that.
+    /// machines then fail without TLS, unless [`plain_text`](Self::plain_text) or a mode allows
+    /// that.
     #[must_use]
     pub fn with_token(self, token: Token) -> Self {
         let token = Some(Arc::new(token));

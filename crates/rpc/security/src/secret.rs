@@ -23,8 +23,8 @@ use crate::{Credentials, Error, Files, Identity, Lifetime, Result};
 const CHARACTERS_MIN: usize = 43;
 const DIGITS_MIN: usize = 64;
 
-/// A certificate is replaced at this age. It is valid for as long before its issue, and twice as long
-/// after it, so that no wrong clock of another machine refuses it.
+/// A certificate is replaced at this age. It is valid for as long before its issue, and twice as
+/// long after it, so that no wrong clock of another machine refuses it.
 const RENEW_AFTER: Duration = Duration::from_secs(180 * 24 * 3_600);
 
 const TOO_SHORT: &str = "a secret is missing, or too short to be 32 random bytes; use that of the \

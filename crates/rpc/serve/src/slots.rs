@@ -1,5 +1,5 @@
-//! Connection slots. If all are in use, a connection without an identity is closed for a new one, or
-//! else the one that was idle for the longest time.
+//! Connection slots. If all are in use, a connection without an identity is closed for a new one,
+//! or else the one that was idle for the longest time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

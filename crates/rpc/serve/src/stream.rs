@@ -12,8 +12,8 @@ use tokio::task::coop::{has_budget_remaining, poll_proceed};
 use crate::backlog::Drained;
 use crate::{ConnectionSlot, Freshness};
 
-/// Tokio lets other tasks run after 128 units, and takes one for a read or write of any size. A fast
-/// client of large values would keep a thread for as long as its transfer takes.
+/// Tokio lets other tasks run after 128 units, and takes one for a read or write of any size. A
+/// fast client of large values would keep a thread for as long as its transfer takes.
 const BYTES_PER_UNIT: usize = 8 << 10;
 const WRITE_BYTES_MAX: usize = 128 * BYTES_PER_UNIT;
 

@@ -1,5 +1,5 @@
-//! Reads the state of this process from Linux: above all, the memory in use and its limits. On other
-//! systems, each answer is empty.
+//! Reads the state of this process from Linux: above all, the memory in use and its limits. On
+//! other systems, each answer is empty.
 
 use std::fmt;
 use std::fs;

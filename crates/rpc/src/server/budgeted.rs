@@ -157,8 +157,8 @@ impl Budgeted {
     }
 }
 
-/// Serves a call whose request is a stream. tonic keeps a buffer of the size of the largest message,
-/// and so its charge stays.
+/// Serves a call whose request is a stream. tonic keeps a buffer of the size of the largest
+/// message, and so its charge stays.
 async fn streaming(routes: Routes, request: Request<Inbound>) -> Response<Body> {
     let mut largest: Option<Charge> = None;
     let frame = move |Received { framed, mut charge }| {

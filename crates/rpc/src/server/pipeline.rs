@@ -36,7 +36,8 @@ pub(super) struct Pipeline<I: Stream, M: Input> {
     topology: Box<dyn Fn() -> Option<u64> + Send>,
     /// `None` after its end.
     input: Option<TakeUntil<I, Stopping>>,
-    /// Why the input has ended early. The stream ends with it once all earlier operations are answered.
+    /// Why the input has ended early. The stream ends with it once all earlier operations are
+    /// answered.
     failure: Option<Status>,
     ids: RequestIds,
     /// Operations of the last message that have not started.
@@ -121,8 +122,8 @@ impl<I, M: Input> Pipeline<I, M>
 where
     I: Stream<Item = Result<Charged<M>, Status>> + Unpin,
 {
-    /// Runs the operations of `input`. When the server is `stopping`, no more input is read, and the
-    /// stream ends after all that was read is answered: the client knows that the rest had no
+    /// Runs the operations of `input`. When the server is `stopping`, no more input is read, and
+    /// the stream ends after all that was read is answered: the client knows that the rest had no
     /// effect.
     pub(super) fn new(
         (store, caller): (Arc<dyn Store>, Arc<dyn Caller>),

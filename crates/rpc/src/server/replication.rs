@@ -227,7 +227,8 @@ where
     type Item = Result<pb::ReplicateResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        // Earlier reads come first, or large values of new messages could keep them waiting for ever.
+        // Earlier reads come first, or large values of new messages could keep them waiting for
+        // ever.
         self.continue_reads(context);
 
         // One message, then the results: a busy sender must not delay them.

@@ -1,5 +1,5 @@
-//! Watches at the gRPC port. One that waits holds no permit, no place in the window of its pipeline,
-//! and no memory of the budget: the store limits their number.
+//! Watches at the gRPC port. One that waits holds no permit, no place in the window of its
+//! pipeline, and no memory of the budget: the store limits their number.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -84,7 +84,8 @@ pub(super) fn run<'a>(
     }
 }
 
-/// Copies a call, since its key would keep the buffer of the whole message for the time of the wait.
+/// Copies a call, since its key would keep the buffer of the whole message for the time of the
+/// wait.
 fn detached(call: pb::Call) -> pb::Call {
     pb::Call::decode(call.encode_to_vec().as_slice()).unwrap_or(call)
 }

@@ -1,4 +1,5 @@
-//! The claims about a lost zone or node, compared with reads and writes that every node coordinates.
+//! The claims about a lost zone or node, compared with reads and writes that every node
+//! coordinates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

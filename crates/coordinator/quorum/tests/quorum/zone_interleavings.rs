@@ -1,5 +1,5 @@
-//! The quorums `local` and `each-zone` under every order of answers, failures and timers. The oracle
-//! sees only messages, and has its own arithmetic. The tens of a node's id are its zone.
+//! The quorums `local` and `each-zone` under every order of answers, failures and timers. The
+//! oracle sees only messages, and has its own arithmetic. The tens of a node's id are its zone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

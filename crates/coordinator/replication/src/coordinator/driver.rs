@@ -221,8 +221,8 @@ where
                 timer.as_mut().reset(next);
             }
 
-            // Release what finished operations have held, and advance the follow-ups. `count_as` only
-            // updates the reported number of operations; the guard stays held.
+            // Release what finished operations have held, and advance the follow-ups. `count_as`
+            // only updates the reported number of operations; the guard stays held.
             self.guard.count_as(driver.unfinished);
             driver.foreground.release();
             driver.background.release();
@@ -237,8 +237,8 @@ where
         })
         .await;
 
-        // Finish the lists of this node, and the follow-ups. A store may begin a merge only when it is
-        // polled, so dropping such a list could lose this node's copy.
+        // Finish the lists of this node, and the follow-ups. A store may begin a merge only when it
+        // is polled, so dropping such a list could lose this node's copy.
         for list in sent.into_iter().filter(|list| list.node == self.view.me) {
             let stored = timeout_at(last_deadline, list.answers.count());
             driver.effects.add_follow_up(stored.map(drop));

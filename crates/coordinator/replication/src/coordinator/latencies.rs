@@ -49,8 +49,9 @@ struct Distance {
 }
 
 impl Latencies {
-    /// Notes the time of an answer. The estimate falls at once and rises slowly, so that only a node
-    /// that is slow again and again counts as slow. Samples of one moment may overwrite each other.
+    /// Notes the time of an answer. The estimate falls at once and rises slowly, so that only a
+    /// node that is slow again and again counts as slow. Samples of one moment may overwrite each
+    /// other.
     pub(super) fn note(&self, node: NodeId, took: Duration) {
         let sample = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         if let Some(Latency { micros, .. }) = self.nodes.read().get(&node) {

@@ -67,14 +67,16 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         }
     }
 
-    /// As [`write_quorum`](Self::write_quorum), also for a quorum by name, which depends on the key.
+    /// As [`write_quorum`](Self::write_quorum), also for a quorum by name, which depends on the
+    /// key.
     #[doc(hidden)]
     pub fn write_quorum_at(&self, view: &View, token: Token, options: &Options) -> usize {
         let quorums = self.write_quorums_at(view, token, options);
         quorums.into_iter().max().unwrap_or_default()
     }
 
-    /// Returns W for each ring to which writes go. If the request does not name it, that of the ring.
+    /// Returns W for each ring to which writes go. If the request does not name it, that of the
+    /// ring.
     fn write_quorums(&self, view: &View, options: &Options) -> SmallVec<usize, 2> {
         let usual = self.shared.config.write_quorum;
         let of_ring = |copies| match options.quorum {

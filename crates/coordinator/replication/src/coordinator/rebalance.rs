@@ -23,8 +23,8 @@ impl<S: Listing, T: Transport<S::Key, S::Value>>
     /// Starts a node with its values in `store`, and its hints for other nodes in `hints`. A task
     /// delivers them until the node is [stopped](Self::stop), or its last clone is dropped.
     ///
-    /// Make the node reachable, and then call [`rebalance`](Self::rebalance): a new or emptied store
-    /// answers no read until it has its keys. The transport must implement `transfer`.
+    /// Make the node reachable, and then call [`rebalance`](Self::rebalance): a new or emptied
+    /// store answers no read until it has its keys. The transport must implement `transfer`.
     ///
     /// To change the members:
     ///

@@ -82,8 +82,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         stream::iter(refused).chain(batch.run(ready(Ok(()))))
     }
 
-    /// Begins a batch of up to `count` writes whose values depend on the copy of this node, as those
-    /// that issue a dot do.
+    /// Begins a batch of up to `count` writes whose values depend on the copy of this node, as
+    /// those that issue a dot do.
     pub fn begin_writes(&self, count: usize) -> Writes<'_, S, M, T> {
         let batch = Batch::begin(&self.shared, count);
         Writes {

@@ -197,8 +197,8 @@ fn entries(max: usize) -> impl Strategy<Value = Vec<Entry>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(by_tier(10, 100)))]
 
-    /// The oracle is the union of both stores, whatever is lost, whichever node leads, and however short
-    /// the responses are.
+    /// The oracle is the union of both stores, whatever is lost, whichever node leads, and however
+    /// short the responses are.
     #[test]
     fn two_stores_converge_to_their_union(
         shared in entries(400),

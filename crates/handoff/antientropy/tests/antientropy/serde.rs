@@ -1,4 +1,5 @@
-//! Messages survive a round trip in a readable and in a binary format, and invalid ones are refused.
+//! Messages survive a round trip in a readable and in a binary format, and invalid ones are
+//! refused.
 
 use dynamokv_antientropy::{
     Difference, ExchangeRequest, ExchangeResponse, Item, Listing, Parent, Prefix, Ranges, Sums,

@@ -1,4 +1,5 @@
-//! Rules out the items of a partition key that are equal on two nodes, by one hash for many of them.
+//! Rules out the items of a partition key that are equal on two nodes, by one hash for many of
+//! them.
 //!
 //! The leader cuts its items into pages, and compares the hash of each. It reads a page that
 //! differs again, in smaller parts. Writes that were in flight have arrived by then.

@@ -53,8 +53,8 @@ pub trait Refill: Send {
     /// Returns the partitions whose repair with `peer` should wait.
     fn deferred(&self, peer: NodeId, began: &View) -> BTreeSet<PartitionId>;
 
-    /// Records that partitions were compared with another owner to the last key. Those that were not
-    /// forgotten may be left out.
+    /// Records that partitions were compared with another owner to the last key. Those that were
+    /// not forgotten may be left out.
     fn compared(&mut self, peer: NodeId, partitions: &[PartitionId], began: &View);
 
     /// Checks all partitions again. Called once an interval.
@@ -112,7 +112,8 @@ impl SharedState {
     }
 }
 
-/// Up to this many, the hashes of all partitions are sums of the trees' buckets, not of their leaves.
+/// Up to this many, the hashes of all partitions are sums of the trees' buckets, not of their
+/// leaves.
 const IN_PLACE_PARTITIONS_MAX: u32 = 4_096;
 
 /// Pauses before a failed partition is tried again.

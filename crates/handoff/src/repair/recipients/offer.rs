@@ -99,7 +99,8 @@ pub(in crate::repair) async fn answer(
     Ok(flags)
 }
 
-/// Returns this node's copy of a key that it stores, if that is readable and has the `offered` hash.
+/// Returns this node's copy of a key that it stores, if that is readable and has the `offered`
+/// hash.
 fn equal_copy(repair: &Repair, view: &View, key: ObjectKey, offered: StateHash) -> Option<Entry> {
     if !view.stores(repair.me, key.token()) {
         return None;

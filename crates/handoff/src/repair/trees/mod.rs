@@ -181,7 +181,8 @@ fn bucket(trees: &HashTrees, at: usize) -> TokenRange {
     trees.range_of(&(at..at + 1))
 }
 
-/// Limits the buckets of a step to those that hold about [`STEP_RECORDS`], judging by the built ones.
+/// Limits the buckets of a step to those that hold about [`STEP_RECORDS`], judging by the built
+/// ones.
 fn within_count(trees: &HashTrees, buckets: usize) -> usize {
     let (ready, _) = trees.ready_share();
     let fit = STEP_RECORDS * ready as u64 / trees.keys(Prefix::ROOT).max(1);

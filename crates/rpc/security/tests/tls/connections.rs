@@ -441,7 +441,8 @@ fn the_first_end_in_the_chain_counts() {
         assert!(node.expires_soon() && !guard.has_expired());
     }
 
-    // The node must load the chain before its end. If a slow machine misses that, it gets more time.
+    // The node must load the chain before its end. If a slow machine misses that, it gets more
+    // time.
     let loaded = [2, 4, 15, 60].into_iter().find_map(|seconds: u32| {
         let end = SystemTime::now() + Duration::from_secs(u64::from(seconds) - 1);
         let foreign = Foreign::new(YEAR_S, seconds.into());

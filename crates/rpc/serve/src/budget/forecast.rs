@@ -172,8 +172,9 @@ impl Forecast {
         }
     }
 
-    /// A page is merged from those of two replicas. The last one tells nothing of its size, but after
-    /// a large one it waits among the large replies, and not before the reads of small callers.
+    /// A page is merged from those of two replicas. The last one tells nothing of its size, but
+    /// after a large one it waits among the large replies, and not before the reads of small
+    /// callers.
     fn of_page(&self, key: u64) -> Estimate {
         let subject = xxh3_64_with_seed(b"page", key);
         let last = self.size(subject).filter(|bytes| *bytes > PAGE_BYTES / 2);
