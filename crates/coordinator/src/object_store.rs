@@ -2,9 +2,6 @@
 //!
 //! Invariant: a value that is held for another node is written in one batch with its hint. Without
 //! the hint the value would never be delivered.
-//!
-//! hint is the object itself, and a hint in the same batch => A copy for another node is stored
-//! like any other object, with a hint in the same batch
 
 use std::sync::Arc;
 
@@ -20,7 +17,8 @@ use crate::idempotency::IdempotencyCache;
 use crate::object::Object;
 use crate::{Config, HintSink, LocalRole, RECOVERING, ReplicaState};
 
-/// The objects of one node. A hint is the object itself, and a hint in the same batch.
+/// The objects of one node. A copy for another node is stored like any other object, with a hint in
+/// the same batch.
 pub(crate) struct Objects<H> {
     pub(crate) store: Arc<ObjectStore>,
     /// The recent writes with an idempotency key.

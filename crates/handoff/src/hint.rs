@@ -94,7 +94,8 @@ impl Range {
 
     /// The hints of keys with these tokens, and of slices whose number has the same first bytes.
     pub(crate) fn within(target: NodeId, tokens: TokenRange) -> Self {
-        // An encoded object key begins with its token, so hints sort by target and then by token.
+        // An encoded object key begins with its token, so key hints sort by target and then by
+        // token.
         let prefix = |token: Token| u128::from(target.0) << u64::BITS | u128::from(token.0);
         let stored = |prefix: u128| Bytes::copy_from_slice(&prefix.to_be_bytes());
         Self {

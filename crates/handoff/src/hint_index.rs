@@ -3,13 +3,6 @@
 //!
 //! [`HintLog`](crate::HintLog) defines targets, key hints and slice hints. A *pass* reads all key
 //! hints of a target, or all objects of a slice, once in order to deliver them.
-//!
-//! pass through the slice begins => Records that a pass through the slice begins
-//!
-//! pass over the hints of single keys begins => Records that a pass over the key hints begins
-//!
-//! page of the pass was read; `oldest_ms` is its oldest hint => Records that a page of the pass was
-//! read, whose oldest hint has the time `oldest_ms`
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -177,7 +170,7 @@ impl HintIndex {
         next.flatten()
     }
 
-    /// A pass through the slice begins.
+    /// Records that a pass through the slice begins.
     pub(crate) fn begin_slice(&self, target: NodeId, slice: Slice) {
         self.set_changed(target, slice, false);
     }
@@ -233,13 +226,13 @@ impl HintIndex {
         is_held
     }
 
-    /// A pass over the hints of single keys begins.
+    /// Records that a pass over the key hints begins.
     pub(crate) fn begin_pass(&self, target: NodeId) {
         self.with(target, |entry| entry.oldest_in_pass_ms = None);
     }
 
-    /// A page of the pass was read; `oldest_ms` is its oldest hint. With the last page the index
-    /// is exact again.
+    /// Records that a page of the pass was read, whose oldest hint has the time `oldest_ms`. With
+    /// the last page the index is exact again.
     pub(crate) fn record_pass(&self, target: NodeId, oldest_ms: Option<u64>, is_last: bool) {
         self.with(target, |entry| {
             entry.oldest_in_pass_ms = entry.oldest_in_pass_ms.into_iter().chain(oldest_ms).min();

@@ -1,8 +1,5 @@
 //! Pages of hints: reads the next page for a target, and releases what the target acknowledged.
 //!
-//! page without portions has hints with a hint for each key => A page without portions consists of
-//! key hints, which are released one by one
-//!
 //! [`HintLog`] defines targets, key hints and slice hints. A *pass* over the hints of a target
 //! delivers its key hints first, and then its slices. To *release* a hint is to delete it, together
 //! with the copy of the object if this node no longer needs that.
@@ -348,7 +345,7 @@ impl HintLog {
             }
         }
 
-        // A page without portions has hints with a hint for each key.
+        // A page without portions consists of key hints, which are released one by one.
         for ((key, hash), accepted) in hints {
             let released = *accepted
                 && intact(self.release(key, target, *hash, &keeps))?

@@ -3,14 +3,12 @@
 //! The *owners* of a key are the N nodes that the ring names for it. All other live members are its
 //! *fallbacks* ([`Fallbacks`]), in an order that the ring fixes, so that reads look for hints where
 //! writes have left them. While a membership change sends writes to two rings, a write has two sets
-//! of owners, and needs W copies in each. An owner in one set is a fallback for the other. A joiner
-//! stands in for the current ring only once reads have left it. A read always has one set.
+//! of owners, and needs W copies in each. An owner in one set is a fallback for the other. A
+//! joining node is a fallback for the current ring only once reads have moved to the next one. A
+//! read always has one set.
 //!
 //! Invariant: a write gets a plan only if the live nodes could make up W in every set. So a write
 //! without a plan has stored nothing, and fails as "not applied" instead of "unknown".
-//!
-//! joiner stands in for the current ring only once reads have left it => A joining node is a
-//! fallback for the current ring only once reads have moved to the next one
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -179,8 +177,7 @@ pub struct WritePlan {
 
 impl WritePlan {
     /// Plans a write of `token`. `quorums` has a W for each ring to which writes go, in the order
-    /// of
-    /// [`View::copies_kept`]: one, unless the members are changing.
+    /// of [`View::copies_kept`]: one, unless the members are changing.
     ///
     /// # Errors
     /// [`QuorumError::Unavailable`] if too few live nodes are known to reach W in every set.

@@ -14,12 +14,10 @@
 //! Each ring gets its fallbacks by itself. So a node that has stored its copy for one ring may be
 //! asked again, to hold it as a hint for the other. It never has two open requests.
 //!
-//! A quorum by name adds a condition to step 3: see [`by_zone`].
+//! A [`ZoneQuorum`] adds a condition to step 3: see [`by_zone`].
 //!
 //! Invariant: no node counts twice towards the W of a ring. A slot counts once, however many copies
 //! it has, and in each ring a node is asked for one slot only.
-//!
-//! quorum by name adds => A [`ZoneQuorum`] adds
 
 mod by_zone;
 mod slot;

@@ -84,7 +84,7 @@ impl Config {
 pub struct Options {
     /// R for a read, W for a write.
     pub quorum: Option<usize>,
-    /// The quorum by name, unless `quorum` has a number. Reads know only `local`.
+    /// The zone quorum, unless `quorum` has a number. Reads know only `local`.
     #[doc(hidden)]
     pub zone_quorum: Option<ZoneQuorum>,
     /// Whose answers count. By default only those of the replicas of the key.
@@ -108,7 +108,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Returns the quorum by name, if it is in force.
+    /// Returns the zone quorum, if it is in force.
     pub(crate) fn named(&self) -> Option<ZoneQuorum> {
         self.zone_quorum.filter(|_| self.quorum.is_none())
     }

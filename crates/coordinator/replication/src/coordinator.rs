@@ -247,8 +247,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
 
     /// As [`report`](Self::report), for a request whose deadline a client has chosen. Silence does
     /// not count if the node had less than [`Config::slow_after`] and less than half of
-    /// [`Config::timeout`]: one impatient client would make it count as down for all. A node of
-    /// another zone gets three times `slow_after`.
+    /// [`Config::timeout`]: one client with a short timeout would make it count as down for all. A
+    /// node of another zone gets three times `slow_after`.
     pub fn report_timed<R>(
         &self,
         node: NodeId,

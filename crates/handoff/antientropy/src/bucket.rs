@@ -1,9 +1,5 @@
-//! A bucket: one of 4,096 equal ranges of tokens, with leaves of its own. Their number follows the
-//! number of keys.
-//!
-//! bucket: one of 4,096 equal ranges of tokens, with leaves of its own. Their number follows the
-//! number of keys. => A bucket: one of 4,096 equal ranges of tokens, with its own leaves of the
-//! Merkle trees. The number of leaves follows the number of keys in the bucket.
+//! A bucket: one of 4,096 equal ranges of tokens, with its own leaves of the Merkle trees. The
+//! number of leaves follows the number of keys in the bucket.
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicI64, AtomicU64, Ordering};

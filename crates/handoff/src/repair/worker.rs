@@ -1,4 +1,4 @@
-//! [`Repair`]: the state and the helpers that all background tasks of repair share.
+//! The state and the helpers that all background tasks of [`Repair`] share.
 
 use std::sync::Arc;
 use std::time::Duration;

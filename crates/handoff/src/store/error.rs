@@ -1,7 +1,4 @@
 //! The errors of a store.
-//!
-//! join or a leave goes on, but has not ended in time => A join or a leave has not finished in
-//! time, and is still in progress
 
 use dynamokv_gossip::{ChangeError, Departure};
 
@@ -20,7 +17,8 @@ pub enum Error {
     /// A leave or a removal was refused. The error says why.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// A join or a leave goes on, but has not ended in time. The text says what it waits for.
+    /// A join or a leave has not finished in time, and is still in progress. The text says what it
+    /// waits for.
     #[error("still waiting: {0}")]
     Waiting(String),
     /// This node is no longer a member of its cluster. It can join again only with an empty storage

@@ -1,12 +1,10 @@
 //! Requests that ask a node about itself.
-//!
-//! question about => A request for information about
 
 use bytes::Bytes;
 
 use crate::{ErrorKind, Failure, Get, Request};
 
-/// A question about the node that answers it. It needs an identity, but no role.
+/// A request for information about the node that answers it. It needs an identity, but no role.
 ///
 /// A probe is a read without a key, so each transport and each gateway carries it. A store that
 /// does not know probes refuses it as invalid, which is not [negative](Self::is_negative).

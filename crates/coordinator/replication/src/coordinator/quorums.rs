@@ -67,8 +67,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         }
     }
 
-    /// As [`write_quorum`](Self::write_quorum), also for a quorum by name, which depends on the
-    /// key.
+    /// As [`write_quorum`](Self::write_quorum), also for a zone quorum, which depends on the key.
     #[doc(hidden)]
     pub fn write_quorum_at(&self, view: &View, token: Token, options: &Options) -> usize {
         let quorums = self.write_quorums_at(view, token, options);

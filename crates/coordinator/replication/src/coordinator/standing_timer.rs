@@ -1,12 +1,9 @@
-//! A timer that stays armed while requests come, so that theirs do not interrupt the runtime.
+//! A timer that stays armed while requests arrive, so that the timers of these requests do not wake
+//! a thread of the runtime.
 //!
 //! Tokio wakes the thread that polls the sockets whenever a new timer is earlier than all others.
 //! The first timer of each request is that short, and is dropped long before it ends. Behind a
 //! timer that ends sooner, it costs no system call.
-//!
-//! timer that stays armed while requests come, so that theirs do not interrupt the runtime. => A
-//! timer that stays armed while requests arrive, so that the timers of these requests do not wake a
-//! thread of the runtime.
 
 use std::pin::Pin;
 
