@@ -37,9 +37,9 @@ pub struct ChangeView {
 /// # use dynamokv_gossip_core::*;
 /// # use dynamokv_ring::{Member, NodeId};
 /// let me = NodeId(1);
-/// let facts = ClusterFacts::bootstrap(7, "demo", 8, 3, Member::new(me))?;
+/// let ring_state = RingState::bootstrap(7, "demo", 8, 3, Member::new(me))?;
 /// let progress = ChangeProgress::new(me, None);
-/// assert_eq!(progress.next_step(&facts, &ChangeView::default()), None, "no change is open");
+/// assert_eq!(progress.next_step(&ring_state, &ChangeView::default()), None, "no open change");
 /// # Ok::<(), Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use super::voter_state::VoterState;
 fn the_fields_in_acceptor_are_stable() {
     check_fields::<SavedVoterState>(
         "09 0100000000000000 = era: 1
-         12 0308ac02         = standing: { partition: 300",
+         12 0308ac02         = voter_state: { partition: 300",
     );
 }
 
@@ -30,8 +30,8 @@ fn the_fields_in_command_are_stable() {
            18 8080808010       = number: 4294967296
            21 0100000000000000 = id: 1
            28 8080808010       = first_ms: 4294967296
-           30 01               = is_repeat: true
-           38 01               = is_repeatable: true
+           30 01               = is_retry: true
+           38 01               = is_retryable: true
            40 8080808010       = deadline_ms: 4294967296"#,
     );
 
@@ -112,7 +112,7 @@ fn the_fields_in_message_are_stable() {
            12 050a01ff1a00 = action: Some(Read({ key: b"\xff"
            1a 050a01ff1a00 = action: Some(Prepare({ key: b"\xff"
            22 050a01ff1a00 = action: Some(Accept({ key: b"\xff"
-           2a 050a0308ac02 = action: Some(Survey({ standings: [{ partition: 300
+           2a 050a0308ac02 = action: Some(Scan({ voter_states: [{ partition: 300
            32 050a030a01ff = action: Some(Forget({ registers: [{ key: b"\xff"
            8201 050a01ff1a00 = action: Some(Splice({ key: b"\xff""#,
     );
@@ -125,7 +125,7 @@ fn the_fields_in_message_are_stable() {
     );
 
     check_fields::<Scan>(
-        r#"0a 0308ac02 = standings: [{ partition: 300
+        r#"0a 0308ac02 = voter_states: [{ partition: 300
            12 01ff     = after: Some(b"\xff")"#,
     );
 
@@ -142,7 +142,7 @@ fn the_fields_in_message_are_stable() {
     check_fields::<Response>(
         r#"08 01         = is_outbid: true
            12 0408011a00 = slot: { promised: 1
-           1a 0308ac02   = standings: [{ partition: 300
+           1a 0308ac02   = voter_states: [{ partition: 300
            22 030a01ff   = listed: [{ key: b"\xff"
            28 01         = more: true
            30 01         = lacks_base: true"#,
@@ -154,7 +154,7 @@ fn the_fields_in_receipts_are_stable() {
     check_fields::<Receipts>(
         "0a 0b0901000000000000003200 = kept: [{ slot: 1
          10 8080808010               = forgotten_ms: 4294967296
-         18 8080808010               = forgotten_repeat_ms: 4294967296",
+         18 8080808010               = forgotten_retry_ms: 4294967296",
     );
 
     check_fields::<Receipt>(

@@ -13,7 +13,7 @@ fn the_fields_in_message_are_stable() {
     );
 
     check_fields::<Response>(
-        r#"0a 020801               = standing: { counts: true
+        r#"0a 020801               = voter_state: { counts: true
            12 090a0161120212001a00 = records: [{ name: "a"
            18 ac02                 = next: Some(300)
            21 0100000000000000     = digest: 1"#,
