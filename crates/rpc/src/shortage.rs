@@ -51,7 +51,7 @@ impl fmt::Display for Shortage {
         let mib = |bytes| bytes as f64 / f64::from(1 << 20);
         write!(
             f,
-            "{} would receive about {:.1} MiB, but has room for {:.1} MiB",
+            "{} would receive about {:.1} MiB, but has only {:.1} MiB free",
             self.name,
             mib(self.need_bytes),
             mib(self.capacity_bytes),

@@ -281,7 +281,7 @@ pub enum Error {
 
     /// The disk is full. Nothing of the batch is visible. Reads work, and writes will once there is
     /// space again.
-    #[error("the disk of the {engine} engine is full ({reason}): make room, or delete data")]
+    #[error("the disk of the {engine} engine is full ({reason}): free some space, or delete data")]
     DiskFull {
         /// The engine's name.
         engine: &'static str,
@@ -301,7 +301,7 @@ pub enum Error {
     /// some space, then write again or read the key. The store accepts writes again after it has
     /// written all visible data once more.
     #[error(
-        "the disk is full ({reason}): the write may not be on disk; make room, then read the key or write again"
+        "the disk is full ({reason}): the write may not be on disk; free some space, then read the key or write again"
     )]
     Unsynced {
         /// The error of the sync.

@@ -300,7 +300,7 @@ impl Disk {
 
         // The engine would look only after more writes than a small transfer has.
         if let Some(plug) = self.plug.upgrade() {
-            let _ = plug.check_room();
+            let _ = plug.check_free_space();
         }
     }
 

@@ -288,7 +288,7 @@ bugs! {
     AnyHashAccepted = "any-hash-accepted",
     /// Full replicas alone make up the quorum of a read.
     FullReplicaCounted = "full-replica-counted",
-    /// A write that all owners have refused for lack of room goes to fallbacks.
+    /// A write that all owners have refused for lack of space goes to fallbacks.
     FullOwnersBypassed = "full-owners-bypassed",
     /// A node votes from a copy of its data directory as it does after a crash.
     CopyTrusted = "copy-trusted",

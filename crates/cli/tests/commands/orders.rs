@@ -236,7 +236,7 @@ async fn a_change_that_clearly_does_not_fit_is_not_sent() {
         assert_eq!(exit(&ended), code, "{line}: {ended:?}");
 
         let told = format!("{ended:?}");
-        let shortage = "n2 would receive about 100.0 MiB, but has room for 10.0 MiB";
+        let shortage = "n2 would receive about 100.0 MiB, but has only 10.0 MiB free";
         assert!(code == SENT || told.contains(shortage), "{line}: {told}");
     }
 }

@@ -237,7 +237,7 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     engine.set_full(true);
     let refused = put(&mut client, "", "during", "v").await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-    assert!(refused.message().contains("make room"), "{refused}");
+    assert!(refused.message().contains("free some space"), "{refused}");
     let request = pb::RawDeleteRequest {
         family: String::new(),
         key: "before".into(),

@@ -232,7 +232,7 @@ impl Disk {
             FaultPoint::WriteAfterLog => "injected write failure after the log",
             FaultPoint::Flush => "injected flush failure",
             FaultPoint::Sync => "injected sync failure",
-            FaultPoint::SyncWithoutSpace => "injected sync failure for lack of room",
+            FaultPoint::SyncWithoutSpace => "injected sync failure for lack of space",
         }))
     }
 }
@@ -365,7 +365,7 @@ impl Engine for FaultEngine {
         let mut disk = self.disk.lock();
         disk.attempt(FaultPoint::Sync)?;
         disk.attempt(FaultPoint::SyncWithoutSpace)
-            .map_err(|_| no_space("injected sync failure for lack of room"))?;
+            .map_err(|_| no_space("injected sync failure for lack of space"))?;
         disk.durable_before = disk.durable.clone();
         for batch in std::mem::take(&mut disk.unsynced) {
             disk.durable.apply(batch);

@@ -182,7 +182,7 @@ pub trait Engine: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`Error::DiskFull`] if writes are refused, except those with a greater [`Claim`].
-    fn check_room(&self) -> Result<()> {
+    fn check_free_space(&self) -> Result<()> {
         Ok(())
     }
 
@@ -192,14 +192,14 @@ pub trait Engine: Send + Sync + 'static {
         None
     }
 
-    /// As [`check_room`](Engine::check_room), for a batch with this claim. The default accepts all
-    /// that may use the reserve.
+    /// As [`check_free_space`](Engine::check_free_space), for a batch with this claim. The default
+    /// accepts all that may use the reserve.
     ///
     /// # Errors
     /// [`Error::DiskFull`] if such batches are refused.
     fn check_space_for(&self, claim: Claim) -> Result<()> {
         match claim {
-            Claim::Write => self.check_room(),
+            Claim::Write => self.check_free_space(),
             _ => Ok(()),
         }
     }

@@ -81,7 +81,7 @@ impl Plug {
         }
     }
 
-    /// A refusal for lack of room wakes the background work, as it wakes the engine's own thread.
+    /// A refusal for lack of space wakes the background work, as it wakes the engine's own thread.
     fn compact_if_full(&self, error: &Error) {
         if self.log.is_some() && matches!(error, Error::DiskFull { .. }) {
             self.written.notify_one();
@@ -221,8 +221,8 @@ impl Engine for Plug {
         self.account(|content| content.rewrite())
     }
 
-    fn check_room(&self) -> Result<()> {
-        self.engine.check_room()
+    fn check_free_space(&self) -> Result<()> {
+        self.engine.check_free_space()
     }
 
     fn check_space_for(&self, claim: Claim) -> Result<()> {

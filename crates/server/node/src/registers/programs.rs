@@ -309,7 +309,7 @@ pub(super) fn apply(
 
         let growth = Usage::of_values(key, &body) - Usage::of_values(key, &register.body);
         let quotas = &registers.metadata.quotas;
-        quotas.check_room(&keyspace, key.keyspace(), growth)?;
+        quotas.check_quota(&keyspace, key.keyspace(), growth)?;
 
         Ok(Effect::Write {
             body,

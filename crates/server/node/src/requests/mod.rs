@@ -12,7 +12,7 @@
 //! | quorum | R or W above N | [`gate`] |
 //! | deadline | a timeout of zero or above the limit; a write after its deadline | [`gate`] |
 //! | ttl | a value that would outlive the limit of its keyspace | [`gate`] |
-//! | quota | requests, keys or bytes above those of the keyspace | [`gate`], [`room`] |
+//! | quota | requests, keys or bytes above those of the keyspace | [`gate`], [`quota`] |
 //! | admission | a request beyond `in-flight-max` | the coordinator's permit |
 //! | metrics | nothing; counts each outcome | this file |
 //!
@@ -52,9 +52,9 @@ mod ordinary;
 pub(crate) mod other_data;
 mod probe;
 mod programs;
+mod quota;
 pub(crate) mod records;
 pub(crate) mod refusals;
-mod room;
 mod search;
 mod sizes;
 mod time_left;

@@ -291,7 +291,7 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
 
                 // An engine that last found room would not look again before 64 KiB of writes.
                 let engine = node.parts().store().engine();
-                engine.check_room().unwrap_err();
+                engine.check_free_space().unwrap_err();
             }
             leaver.put(key, "refused", b"").await.unwrap_err();
         }

@@ -127,7 +127,7 @@ async fn fills_up_and_recovers(options: &'static [&'static str]) {
     for n in 2_000..2_010 {
         let refused = store.put(n).await.unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-        assert!(refused.message().contains("make room"), "{refused}");
+        assert!(refused.message().contains("free some space"), "{refused}");
     }
     store.holds(&acknowledged).await;
     if let Store::Cluster(client) = &store {

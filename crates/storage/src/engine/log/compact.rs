@@ -74,7 +74,7 @@ impl Core {
             }
             Choice::NoSpaceFor(number) => {
                 let file = self.path.join(segment::log_name(number));
-                let reason = format!("no room for the live data of {}", file.display()).into();
+                let reason = format!("no space for the live data of {}", file.display()).into();
                 return Err(Error::DiskFull {
                     engine: NAME,
                     reason,

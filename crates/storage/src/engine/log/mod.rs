@@ -251,7 +251,7 @@ impl Engine for LogEngine {
         self.core.sync()
     }
 
-    fn check_room(&self) -> Result<()> {
+    fn check_free_space(&self) -> Result<()> {
         self.check_space_for(Claim::Write)
     }
 

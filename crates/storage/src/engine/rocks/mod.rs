@@ -443,7 +443,7 @@ impl Engine for RocksEngine {
         Ok(())
     }
 
-    fn check_room(&self) -> Result<()> {
+    fn check_free_space(&self) -> Result<()> {
         self.free_space.check_disk()
     }
 

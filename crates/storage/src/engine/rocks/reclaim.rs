@@ -163,7 +163,7 @@ impl Work {
         self.written.store(0, Ordering::Relaxed);
         let handles: Vec<&ColumnFamily> = self.handles().collect();
         if let Err(error) = self.db.flush_cfs_opt(&handles, &FlushOptions::default()) {
-            tracing::debug!(%error, "flush for room failed");
+            tracing::debug!(%error, "flush for free space failed");
             self.written.store(WORTH_BYTES, Ordering::Relaxed);
             return;
         }
@@ -172,7 +172,7 @@ impl Work {
                 .compact_range_cf(handle, None::<&[u8]>, None::<&[u8]>);
         }
         let free_mib = self.free_space.free_bytes() >> 20;
-        tracing::info!(free_mib, "compacted for room");
+        tracing::info!(free_mib, "compacted for free space");
     }
 
     fn handles(&self) -> impl Iterator<Item = &ColumnFamily> {

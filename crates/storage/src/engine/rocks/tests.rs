@@ -116,7 +116,7 @@ fn with_low_disk_space_only_store_entries_are_written() {
         let path = directory.path().display().to_string();
         assert!(refused.to_string().contains(&path), "{refused}");
     }
-    let full = engine.check_room().unwrap_err();
+    let full = engine.check_free_space().unwrap_err();
     assert!(matches!(full, Error::DiskFull { .. }), "{full}");
     let mut batch = Batch::new();
     batch.put(&Family::META, "fact", "x");

@@ -132,7 +132,7 @@ impl GroupCommit {
         // A success does not show that there is free space again, since deletes succeed on a full
         // disk.
         let full = matches!(written, Err(Error::DiskFull { .. }))
-            || (was_full && self.shared.engine.check_room().is_err());
+            || (was_full && self.shared.engine.check_free_space().is_err());
         if full != was_full {
             self.shared.full.store(full, Ordering::Relaxed);
         }

@@ -428,7 +428,7 @@ fn after_a_sync_on_a_full_disk_writes_are_refused_until_all_data_is_rewritten() 
     assert!(!sync.run_pending(), "the disk is still full");
     assert!(sync.is_full() && matches!(write(&sync), Err(Error::DiskFull { .. })));
     let refusal = write(&sync).unwrap_err().to_string();
-    assert_eq!(refusal.matches("make room").count(), 1, "{refusal}");
+    assert_eq!(refusal.matches("free some space").count(), 1, "{refusal}");
     assert_eq!(engine.unsynced(), 1);
 
     engine.set_full(false);

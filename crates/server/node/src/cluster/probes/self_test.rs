@@ -64,7 +64,7 @@ impl SelfTest {
 async fn is_write_slow(base: &Base) -> bool {
     let store = &base.store;
     let write = base.blocking.run_as(Duty::Watchdog, async {
-        store.engine().check_room()?;
+        store.engine().check_free_space()?;
         let written = write_entry(store)?;
 
         // Registers are synced in every durability mode.

@@ -131,7 +131,7 @@ impl Quotas {
     ///
     /// # Errors
     /// [`Error::QuotaReached`]
-    pub(crate) fn check_room(
+    pub(crate) fn check_quota(
         &self,
         settings: &KeyspaceSettings,
         name: &Keyspace,

@@ -129,7 +129,7 @@ kinds! {
         => "replace the certificate files, or correct `secret-file`; the node reloads them without a \
          restart"
     DiskFull "disk-full" Degraded after 0:
-        "the disk is full: this node refuses writes other than deletes until there is room. If \
+        "the disk is full: this node refuses writes other than deletes until space is free. If \
          all replicas of a key are full, reads and deletes miss the writes that wait on fallbacks"
         => "add nodes, clear a keyspace, delete large values or snapshots, or enlarge the disk; no \
          restart is needed. Deleting small values frees no space until their tombstones are \

@@ -272,7 +272,7 @@ impl CrdtRequest<'_> {
 
         let names = slice::from_ref(name);
         let amount = additions.first().map_or(0, |first| first.amount);
-        self.check_room(kind, names, &[amount.to_string().into()])
+        self.check_quota(kind, names, &[amount.to_string().into()])
             .await?;
 
         let read = self.read(kind, names, Purpose::Write).await?.pop();

@@ -45,7 +45,7 @@ impl<'a> CrdtRequest<'a> {
         // A caller that is told of another type may delete that, so all other refusals come first.
         let names = [Bytes::new()];
         self.end_of_string(expiry)?;
-        self.check_room(Kind::Counter, &names, slice::from_ref(&bytes))
+        self.check_quota(Kind::Counter, &names, slice::from_ref(&bytes))
             .await?;
 
         let is_save = must_exist == Some(true);

@@ -25,7 +25,7 @@ impl CrdtRequest<'_> {
     pub(super) async fn put(&mut self, kind: Kind, entries: Vec<Entry>) -> Result<(), Error> {
         let entries = entries.into_iter().map(|entry| (entry.name, entry.bytes));
         let (names, values): (Vec<_>, Vec<_>) = BTreeMap::from_iter(entries).into_iter().unzip();
-        self.check_room(kind, &names, &values).await?;
+        self.check_quota(kind, &names, &values).await?;
 
         for (names, values) in names.chunks(AT_ONCE).zip(values.chunks(AT_ONCE)) {
             let seen = self.read(kind, names, Purpose::Write).await?;
@@ -176,7 +176,7 @@ impl CrdtRequest<'_> {
 
     /// Checks the quotas for the whole request, so that they never stop it halfway. Only if its
     /// elements would not fit as new ones, they are read to see what they replace.
-    pub(super) async fn check_room(
+    pub(super) async fn check_quota(
         &mut self,
         kind: Kind,
         names: &[Bytes],
@@ -193,7 +193,7 @@ impl CrdtRequest<'_> {
 
         let quotas = &self.core.metadata.quotas;
         let mut unread = names.chunks(AT_ONCE);
-        while let Err(refusal) = quotas.check_room(self.keyspace, self.key.keyspace(), growth) {
+        while let Err(refusal) = quotas.check_quota(self.keyspace, self.key.keyspace(), growth) {
             let names = unread.next().ok_or(refusal)?;
             for seen in self.read(kind, names, Purpose::Write).await? {
                 growth -= Usage::of(&seen.key, seen.expired.as_deref().unwrap_or(&seen.state));

@@ -389,7 +389,7 @@ fn store(health: &HealthChecks) {
     let stalled = probe.stalled();
     let mut failure = stalled.map(|took| format!("a write has taken {} s", took.as_secs()));
     let mut full = store.is_full().then(String::new);
-    let no_space = store.engine().check_room().err();
+    let no_space = store.engine().check_free_space().err();
     match no_space.or_else(|| probe.write_failure(store)) {
         Some(Error::DiskFull { reason, .. } | Error::Unsynced { reason }) => {
             full = Some(reason.to_string());

@@ -53,7 +53,7 @@ impl StoreProbe {
     /// Tests the store once, unless the disk is nearly full. The test's entry would still be
     /// accepted there, and take free space that the node's own state needs.
     async fn attempt(&self, store: &ObjectStore, worker: &Worker) {
-        if store.engine().check_room().is_err() {
+        if store.engine().check_free_space().is_err() {
             return;
         }
         let settled = store.newest_durable();

@@ -238,7 +238,7 @@ fn writes_are_refused_before_the_disk_is_completely_full() {
     let engine = LogEngine::open(directory.path(), FAMILIES, &options).unwrap();
     let refused = try_put(&engine, "key").unwrap_err();
     assert!(matches!(refused, Error::DiskFull { .. }), "{refused}");
-    assert!(engine.check_room().is_err() && !holds(&engine, "key"));
+    assert!(engine.check_free_space().is_err() && !holds(&engine, "key"));
     let mut batch = Batch::new();
     batch.put(&Family::META, "fact", "x");
     engine.write(batch).unwrap();

@@ -38,7 +38,7 @@ impl World {
         let deleted = delete(&store, "deleted").unwrap();
         store.engine().sync().unwrap();
         disk.set_free_space(disk.used() + RESERVE / 32 * parts);
-        assert_eq!(store.engine().check_room().is_ok(), parts >= 32);
+        assert_eq!(store.engine().check_free_space().is_ok(), parts >= 32);
         Self {
             disk,
             store,

@@ -32,7 +32,7 @@ where
 {
     let key = write.key.clone();
     let quotas = &core.metadata.quotas;
-    let fits = |growth| quotas.check_room(keyspace, key.keyspace(), growth);
+    let fits = |growth| quotas.check_quota(keyspace, key.keyspace(), growth);
     if fits(Usage::of_values(&key, &write.value)).is_ok() {
         return Ok(());
     }
