@@ -93,7 +93,10 @@ fn generate(mut code: tonic_prost_build::Builder, file: Vec<FileDescriptorProto>
     let code = code.boxed(".dynamokv.v1.PutRequest.settle");
     let code = code.boxed(".dynamokv.v1.Call.operation.watch");
     let code = code.boxed(".dynamokv.v1.Reply.outcome.watch");
-    let code = code.bytes(".").emit_rerun_if_changed(false).out_dir(directory);
+    let code = code
+        .bytes(".")
+        .emit_rerun_if_changed(false)
+        .out_dir(directory);
     code.compile_fds(FileDescriptorSet { file }).unwrap();
     fs::read(directory.join("dynamokv.v1.rs")).unwrap()
 }

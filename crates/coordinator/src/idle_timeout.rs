@@ -38,7 +38,7 @@ pub async fn unless_stalled<R>(
 ///
 /// # Errors
 /// That of the call, or [`ReplicaError::Lost`] if it has stalled.
-pub async fn call_patiently<R, F: Future<Output = Result<R, ReplicaError>>>(
+pub async fn call_until_stalled<R, F: Future<Output = Result<R, ReplicaError>>>(
     idle_timeout: Duration,
     last_progress: impl Fn() -> Option<Instant>,
     call: impl FnOnce(Duration) -> F,

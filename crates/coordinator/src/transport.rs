@@ -84,7 +84,7 @@ pub trait ReplicaTransport: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Result<PutReply, Error>, ReplicaError>> + Send {
         async move {
             if write_options != WriteOptions::default() {
-                let reason = "the terms of a write cannot be forwarded";
+                let reason = "the options of a write cannot be forwarded";
                 return Err(ReplicaError::Failed(reason.to_owned()));
             }
             self.forward(to, request, timeout).await

@@ -86,6 +86,6 @@ mod tests {
     fn the_room_for_compaction_makes_no_shortage_clear() {
         let shortage = Shortage::of("n1", 90 << 20, 164 << 20, Some(40 << 20)).unwrap();
         assert!(!shortage.is_clear());
-        assert!(shortage.to_string().ends_with("room for 40.0 MiB"));
+        assert!(shortage.to_string().ends_with("has only 40.0 MiB free"));
     }
 }

@@ -17,7 +17,7 @@ use dynamokv_loadgen::{
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::keyspace_state::CHECK;
-use super::{client, order, printed};
+use super::{admin_command, client, printed};
 use crate::args::{BENCH_KEYSPACE, BenchArgs, Mode};
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};
@@ -98,7 +98,7 @@ async fn prepare_keyspace(args: &BenchArgs, store: &Store) -> Result<()> {
     note(&format!("creating the keyspace {BENCH_KEYSPACE:?}"));
     let admin = args.connect.admin().await?;
     let name = KeyspaceSettings::name_of(BENCH_KEYSPACE);
-    order::change_setting(&admin, name, Some("create".to_owned()), CHECK).await?;
+    admin_command::change_setting(&admin, name, Some("create".to_owned()), CHECK).await?;
     Ok(())
 }
 

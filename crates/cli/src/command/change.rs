@@ -12,7 +12,7 @@ use dynamokv_rpc::pb::{
 
 use super::free_space::SpaceCheck;
 use super::outcome::{self, Leave, Outcome};
-use super::{order, printed, transfers};
+use super::{admin_command, printed, transfers};
 use crate::args::{ConfirmArgs, LeaveArgs, SetPlaceArgs, SetReplicasArgs, SettingsArgs};
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, Connect};
@@ -124,7 +124,7 @@ pub(super) async fn set_replicas(args: &SetReplicasArgs, screen: &Screen) -> Res
     ordered.postponed = counted.count() < args.replicas as usize;
 
     let replicas = Some(args.replicas.to_string());
-    order::change_setting(&admin, "replicas".to_owned(), replicas, CHECK_RING).await?;
+    admin_command::change_setting(&admin, "replicas".to_owned(), replicas, CHECK_RING).await?;
     let look = async |admin: &Admin| outcome::of_replicas(admin, args.replicas).await;
     if args.confirm.wait && ordered.postponed {
         note("warning: --wait has no effect, because the change needs more members");
@@ -184,9 +184,9 @@ pub(super) async fn settings(args: &SettingsArgs, screen: &Screen) -> Result<()>
     let answer = if args.changes.is_empty() {
         admin.settings(true).await?
     } else {
-        order::stranded::confirm(&admin, &args.changes, args.yes, screen).await?;
+        admin_command::stranded::confirm(&admin, &args.changes, args.yes, screen).await?;
         let hint = "see the current values with `dynamokv settings`; it is safe to retry";
-        order::change_settings(&admin, args.changes.clone(), false, hint).await?
+        admin_command::change_settings(&admin, args.changes.clone(), false, hint).await?
     };
     printed(screen.show(&ClusterSettings::new(answer, &members)))
 }

@@ -3,7 +3,7 @@
 use dynamokv::api::KeyspaceSettings;
 
 use super::keyspace_state::{CHECK, COUNT_MAX, is_refused, requires_keyspaces, settings_of, size};
-use super::{late_keys, order, printed};
+use super::{admin_command, late_keys, printed};
 use crate::args::DropKeyspaceArgs;
 use crate::error::{Error, KEYSPACE_NAMES, Result};
 use crate::node::Admin;
@@ -61,7 +61,7 @@ pub(super) async fn drop_keyspace(
     } else {
         CHECK
     };
-    let answer = order::change_setting(&admin, name, Some(value.to_owned()), hint).await?;
+    let answer = admin_command::change_setting(&admin, name, Some(value.to_owned()), hint).await?;
     if !answer.lacking.is_empty() {
         note(
             "warning: those members can still accept writes with a smaller quorum than that of \

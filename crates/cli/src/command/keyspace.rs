@@ -7,10 +7,10 @@ use dynamokv::api::{KeyspaceSettings, ZoneQuorum};
 use dynamokv::storage::Keyspace;
 use dynamokv_rpc::pb::{Member, SettingChange, SettingsResponse};
 
+use super::admin_command;
 use super::keyspace_state::{
     CHECK, COUNT_MAX, count_within, is_refused, settings_of, size, value_of,
 };
-use super::order;
 use super::transfers::POLL;
 use super::{drop_keyspace, late_keys, printed};
 use crate::args::{
@@ -121,10 +121,10 @@ async fn change(args: &KeyspaceArgs, command: String, screen: &Screen) -> Result
         name: KeyspaceSettings::name_of(&args.name),
         value: Some(command),
     }];
-    order::stranded::confirm(&admin, &changes, args.yes, screen).await?;
+    admin_command::stranded::confirm(&admin, &changes, args.yes, screen).await?;
 
     let began = Instant::now();
-    let answer = order::change_settings(&admin, changes, true, CHECK).await?;
+    let answer = admin_command::change_settings(&admin, changes, true, CHECK).await?;
     let mut answer = only(answer, &args.name);
 
     let mut shown = answer.settings.iter();
@@ -208,7 +208,7 @@ pub(super) async fn create_linearizable(connect: &Connect, keyspace: &str) -> Re
 
     let name = KeyspaceSettings::name_of(keyspace);
     let began = Instant::now();
-    order::change_setting(&admin, name, Some(settings.to_string()), CHECK).await?;
+    admin_command::change_setting(&admin, name, Some(settings.to_string()), CHECK).await?;
     created(&admin, keyspace, connect.timeout(), began).await?;
     Ok(())
 }

@@ -4,7 +4,7 @@
 use dynamokv::api::KeyspaceSettings;
 use dynamokv_rpc::pb::{ClusterSetting, KeyspaceSizeResponse, SettingsResponse};
 
-use super::{order, printed};
+use super::{admin_command, printed};
 use crate::args::DropKeyspaceArgs;
 use crate::error::{Error, Result};
 use crate::output::{Screen, ask, note};
@@ -76,7 +76,7 @@ pub(super) async fn discard(args: &DropKeyspaceArgs, screen: &Screen) -> Result<
 
     let name = KeyspaceSettings::name_of(&args.name);
     let hint = "check with `dynamokv settings` whether it was applied";
-    order::change_setting(&admin, name, Some("discard".to_owned()), hint).await?;
+    admin_command::change_setting(&admin, name, Some("discard".to_owned()), hint).await?;
 
     discarded.ordered = true;
     discarded.finished = true;

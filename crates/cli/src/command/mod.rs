@@ -1,5 +1,6 @@
 //! The commands: each queries nodes and prints a view.
 
+mod admin_command;
 mod attempt;
 mod backup;
 mod bench;
@@ -23,7 +24,6 @@ mod keyspace_state;
 mod late_keys;
 mod linearizable;
 mod look;
-mod order;
 mod outcome;
 mod playground;
 mod remove;

@@ -4,7 +4,7 @@ use dynamokv_rpc::pb::{CreateTokenRequest, TokenInfo, TokensRequest, TokensRespo
 use serde::Serialize;
 
 use super::keyspace_state::is_refused;
-use super::{order, printed};
+use super::{admin_command, printed};
 use crate::args::{CreateTokenArgs, RevokeTokenArgs, TokenCommand};
 use crate::error::{Error, Result};
 use crate::node::{Admin, Client, Connect};
@@ -30,8 +30,8 @@ async fn create(args: &CreateTokenArgs, screen: &Screen) -> Result<()> {
         valid_for_s: args.expires.as_secs(),
     };
     let call = async |mut client: Client, request| client.create_token(request).await;
-    let created = order::watched(&admin, extended.change(request, call, CHECK)).await?;
-    order::tell_lacking(&admin, &created.lacking).await;
+    let created = admin_command::watched(&admin, extended.change(request, call, CHECK)).await?;
+    admin_command::tell_lacking(&admin, &created.lacking).await;
     warn_without_tls(&admin, "the access token").await;
     warn_of_missing_keyspaces(&admin, &args.roles.keyspaces).await;
 
@@ -78,7 +78,7 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
     let revoke_in_catalog = async |id| {
         let name = format!("token/{id}");
         let value = Some("revoked".to_owned());
-        order::change_setting(&admin, name, value, RETRY).await
+        admin_command::change_setting(&admin, name, value, RETRY).await
     };
 
     let id = u64::from_str_radix(&args.revoked, 16)

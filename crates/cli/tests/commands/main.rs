@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod activity;
+mod admin_commands;
 mod backups;
 mod cancels;
 mod certs;
@@ -28,7 +29,6 @@ mod named_quorums;
 mod names;
 mod operators;
 mod options;
-mod orders;
 mod pairs;
 #[path = "../program/mod.rs"]
 mod program;

@@ -174,13 +174,13 @@ pub enum Error {
     },
     /// The ring state is inconsistent. It comes from a faulty or foreign peer, or from a
     /// damaged file.
-    #[error("invalid cluster facts: {reason}")]
+    #[error("invalid ring state: {reason}")]
     BadRingState {
         /// The inconsistency.
         reason: &'static str,
     },
     /// Two versions of the ring state of one cluster differ in a field that never changes.
-    #[error("cluster facts differ in {field}")]
+    #[error("the ring states differ in {field}")]
     RingStatesDisagree {
         /// Name of the field.
         field: &'static str,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dynamokv_antientropy::HashTrees;
-use dynamokv_coordinator::idle_timeout::call_patiently;
+use dynamokv_coordinator::idle_timeout::call_until_stalled;
 use dynamokv_coordinator::{Coordinator, Fence, Membership, Pace, ReplicaError, ReplicaTransport};
 use dynamokv_ring::NodeId;
 use dynamokv_storage::{ObjectStore, WriteSeq, planted};
@@ -153,7 +153,7 @@ impl Repair {
         call: impl FnOnce(Duration) -> F,
     ) -> Result<R, ReplicaError> {
         let asked = Instant::now();
-        let answer = call_patiently(timeout, || self.cluster.last_progress(to), call).await;
+        let answer = call_until_stalled(timeout, || self.cluster.last_progress(to), call).await;
 
         self.links.note_call(to, asked.elapsed(), timeout);
         answer

@@ -190,7 +190,7 @@ impl Cluster for Remote<'_> {
         // The call can return while the members still search their data. The mere settings can be
         // retried, and fail if the creation cannot go on.
         loop {
-            let answer = order::change_setting(
+            let answer = admin_command::change_setting(
                 &self.nodes.admin().await?,
                 name.clone(),
                 Some(command),
@@ -212,7 +212,7 @@ impl Cluster for Remote<'_> {
 
     async fn set(&self, name: &str, value: &str) -> Result<()> {
         let admin = self.nodes.admin().await?;
-        order::change_setting(&admin, name.to_owned(), Some(value.to_owned()), RETRY)
+        admin_command::change_setting(&admin, name.to_owned(), Some(value.to_owned()), RETRY)
             .await
             .map(drop)
     }

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::keyspace_state::value_of;
 use super::token::{days, warn_without_tls};
-use super::{order, printed};
+use super::{admin_command, printed};
 use crate::args::{CertsCommand, SerialArgs};
 use crate::error::{Error, Result};
 use crate::node::{Admin, Connect, query_each};
@@ -38,7 +38,7 @@ async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
     let value = denied.then(|| "denied".to_owned());
     let hint = "`dynamokv settings` lists the denied certificates; it is safe to retry";
     let admin = args.connect.admin().await?;
-    order::change_setting(&admin, name, value, hint).await?;
+    admin_command::change_setting(&admin, name, value, hint).await?;
     if denied {
         warn_without_tls(&admin, "the denial").await;
         warn_of_previous(&admin, &args.directory.path, &serial).await;

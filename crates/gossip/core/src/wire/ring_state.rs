@@ -68,45 +68,45 @@ pub(crate) fn write_ring_state(ring_state: &RingState) -> Vec<u8> {
 /// consistent.
 pub(crate) fn read_ring_state(bytes: &[u8]) -> Result<RingState> {
     let mut reader = Reader::new(bytes);
-    let cluster_id = reader.fixed64("facts.cluster_id")?;
-    let cluster_name = reader.text("facts.cluster_name")?;
-    let partitions = reader.small("facts.partitions")?;
-    let zones = reader.list("facts.zones", 1, |r| r.text("facts.zones"))?;
+    let cluster_id = reader.fixed64("ring_state.cluster_id")?;
+    let cluster_name = reader.text("ring_state.cluster_name")?;
+    let partitions = reader.small("ring_state.partitions")?;
+    let zones = reader.list("ring_state.zones", 1, |r| r.text("ring_state.zones"))?;
     let zones: Vec<dynamokv_ring::Zone> = zones.into_iter().map(Into::into).collect();
 
     let read_member = |r: &mut Reader<'_>| {
-        let id = NodeId(r.fixed64("facts.member.id")?);
-        let weight = r.weight("facts.member.weight")?;
-        let zone = zones.get(r.small("facts.member.zone")? as usize);
-        let zone = zone.ok_or_else(|| Error::malformed("facts.member.zone", "not listed"))?;
+        let id = NodeId(r.fixed64("ring_state.member.id")?);
+        let weight = r.weight("ring_state.member.weight")?;
+        let zone = zones.get(r.small("ring_state.member.zone")? as usize);
+        let zone = zone.ok_or_else(|| Error::malformed("ring_state.member.zone", "not listed"))?;
         Ok(Member::new(id).with_weight(weight).with_zone(zone.clone()))
     };
-    let read_id = |r: &mut Reader<'_>| r.fixed64("facts.open.id").map(NodeId);
+    let read_id = |r: &mut Reader<'_>| r.fixed64("ring_state.open.id").map(NodeId);
 
     let current = RingMembers {
-        number: reader.varint("facts.current.number")?,
-        replicas: reader.small("facts.current.replicas")? as usize,
-        members: reader.list("facts.current.members", 10, read_member)?,
+        number: reader.varint("ring_state.current.number")?,
+        replicas: reader.small("ring_state.current.replicas")? as usize,
+        members: reader.list("ring_state.current.members", 10, read_member)?,
     };
 
-    let open = reader.option("facts.open", |r| {
+    let open = reader.option("ring_state.open", |r| {
         let proposer = read_id(r)?;
-        let number = r.varint("facts.open.number")?;
-        let replicas = r.small("facts.open.replicas")? as usize;
+        let number = r.varint("ring_state.open.number")?;
+        let replicas = r.small("ring_state.open.replicas")? as usize;
 
         let mut members: BTreeMap<NodeId, Member> = current
             .members
             .iter()
             .map(|member| (member.id, member.clone()))
             .collect();
-        for gone in r.list("facts.open.gone", 8, read_id)? {
+        for gone in r.list("ring_state.open.gone", 8, read_id)? {
             members.remove(&gone);
         }
-        let altered = r.list("facts.open.altered", 10, read_member)?;
+        let altered = r.list("ring_state.open.altered", 10, read_member)?;
         members.extend(altered.into_iter().map(|member| (member.id, member)));
 
         let members = members.into_values().collect();
-        let removing = r.list("facts.open.removing", 8, read_id)?;
+        let removing = r.list("ring_state.open.removing", 8, read_id)?;
         Ok(Change {
             proposer,
             target: RingMembers {
@@ -153,10 +153,10 @@ pub(super) fn write_state(sink: &mut impl Sink, state: &RingStateProgress) {
 
 pub(super) fn read_state(reader: &mut Reader<'_>) -> Result<RingStateProgress> {
     Ok(RingStateProgress {
-        known: reader.option("facts.known", read_ring_state_digest)?,
-        partial: reader.option("facts.partial", |r| {
+        known: reader.option("ring_state.known", read_ring_state_digest)?,
+        partial: reader.option("ring_state.partial", |r| {
             let digest = read_ring_state_digest(r)?;
-            Ok((digest, r.small("facts.partial.bytes")?))
+            Ok((digest, r.small("ring_state.partial.bytes")?))
         })?,
     })
 }
@@ -170,9 +170,9 @@ fn write_ring_state_digest(sink: &mut impl Sink, digest: &RingStateDigest) {
 
 fn read_ring_state_digest(reader: &mut Reader<'_>) -> Result<RingStateDigest> {
     Ok(RingStateDigest {
-        number: reader.varint("facts.digest.number")?,
-        open: reader.option("facts.digest.open", |r| {
-            r.fixed64("facts.digest.open").map(NodeId)
+        number: reader.varint("ring_state.digest.number")?,
+        open: reader.option("ring_state.digest.open", |r| {
+            r.fixed64("ring_state.digest.open").map(NodeId)
         })?,
     })
 }

@@ -36,7 +36,7 @@ pub(crate) struct Base {
     pub(crate) subscribers: Arc<Subscribers>,
     /// What does not work now.
     pub(crate) problems: Arc<Problems>,
-    /// Held during the second attempt of [`run_patiently`](Self::run_patiently).
+    /// Held during the second attempt of [`run_until_stalled`](Self::run_until_stalled).
     pub(crate) slow_operation: tokio::sync::Mutex<()>,
 }
 

@@ -14,7 +14,7 @@ impl Base {
     /// Runs an operation with several calls, which gets its timeout as an argument. If it fails
     /// while bytes still move, it runs once more: after all others of its kind, and for as long as
     /// bytes move.
-    pub(crate) async fn run_patiently<R, E, F: Future<Output = Result<R, E>>>(
+    pub(crate) async fn run_until_stalled<R, E, F: Future<Output = Result<R, E>>>(
         &self,
         timeout: Duration,
         operation: impl Fn(Duration) -> F,

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dynamokv_coordinator::idle_timeout::call_patiently;
+use dynamokv_coordinator::idle_timeout::call_until_stalled;
 use dynamokv_coordinator::{Membership, ReplicaError, View};
 use dynamokv_gossip::{Gossip, RingState, Status};
 use dynamokv_ring::{NodeId, PartitionId};
@@ -138,7 +138,7 @@ pub(super) async fn ask(
     let subject = Subject::Kept(wanted.clone());
     let peer_request = |timeout| acceptors.peer_request(from, subject, Instant::now() + timeout);
     let progress = || acceptors.registers.coordinator.last_progress(from);
-    call_patiently(TIMEOUT, progress, peer_request).await
+    call_until_stalled(TIMEOUT, progress, peer_request).await
 }
 
 fn take(registers: &Registers, view: &View, copy: &KeptCopy) -> Result<(), ReplicaError> {

@@ -88,7 +88,7 @@ async fn rewrite(
         let written = proposer.rewrite(goal).await;
         written.map_err(|error| (error, began.elapsed()))
     };
-    registers.run_patiently(TIMEOUT, attempt).await
+    registers.run_until_stalled(TIMEOUT, attempt).await
 }
 
 /// Whose answers count towards the majority of a page.

@@ -101,7 +101,7 @@ impl Refill for RefillProgress {
         }
 
         // A list of many partitions must not use up the free space that deletes need.
-        if self.unsaved && base.store.engine().check_room().is_ok() {
+        if self.unsaved && base.store.engine().check_free_space().is_ok() {
             self.save(&base.cluster.view().forgotten);
         }
     }

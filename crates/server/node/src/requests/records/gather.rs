@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use dynamokv_coordinator::idle_timeout::call_patiently;
+use dynamokv_coordinator::idle_timeout::call_until_stalled;
 use dynamokv_coordinator::{Answer, AnswerKind, Error, ReplicaError, View};
 use dynamokv_proto::gaps::Gap;
 use dynamokv_ring::{NodeId, PartitionId, Placement};
@@ -159,7 +159,7 @@ async fn ask(
 ) -> Result<Scanned, ReplicaError> {
     if node != view.me {
         let ask = |timeout| ScanRecords(scan).ask(core, node, timeout);
-        return call_patiently(TIMEOUT, || core.coordinator.last_progress(node), ask).await;
+        return call_until_stalled(TIMEOUT, || core.coordinator.last_progress(node), ask).await;
     }
 
     // The scan blocks this task, so the requests to the others are sent first.

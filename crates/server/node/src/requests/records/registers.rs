@@ -62,7 +62,7 @@ impl RegisterReader<'_> {
                 };
                 requests::get(registers, request)
             };
-            match registers.run_patiently(TIMEOUT, get).await {
+            match registers.run_until_stalled(TIMEOUT, get).await {
                 Ok(reply) => return Ok(Found::Decided(reply.content)),
                 Err(error) if error.kind() == ErrorKind::Damaged => return Ok(Found::Damaged),
                 Err(error) if self.goes_on_after(&error) => self.has_failed.store(true, Relaxed),

@@ -3,13 +3,13 @@
 //! Requests only count, in [`metrics`](crate::local::metrics). Once a second [`run`] compares the
 //! node with its last observation: [`changes`] turns the differences into events, which the
 //! [`journal`] keeps, and [`history`] turns the counts into rates. The journal also gets the admin
-//! commands of other nodes, from [`orders`]. The [`scan`] counts the data while an operator asks
-//! for it.
+//! commands of other nodes, from [`admin_commands`]. The [`scan`] counts the data while an operator
+//! asks for it.
 
+pub(crate) mod admin_commands;
 mod changes;
 mod history;
 mod journal;
-pub(crate) mod orders;
 pub(crate) mod scan;
 
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ pub(crate) async fn run(
 ) -> Ended {
     let mut changes = base.cluster.changes();
     let mut count_at = Instant::now();
-    let mut heard = orders::Heard::default();
+    let mut heard = admin_commands::Heard::default();
 
     loop {
         let now = Instant::now();

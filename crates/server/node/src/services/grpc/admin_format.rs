@@ -245,7 +245,7 @@ fn member_info(state: &NodeState, gossip: &Gossip, view: &View) -> pb::Member {
             .kv
             .iter()
             // Before the catalog, tokens travel in gossip. Only operators may list them.
-            .filter(|(key, _)| !key.starts_with(TOKEN) && *key != orders::KEY)
+            .filter(|(key, _)| !key.starts_with(TOKEN) && *key != admin_commands::KEY)
             .map(|(key, entry)| {
                 let key = if key == KEY_STOPPING { "stopping" } else { key };
                 (key.to_owned(), entry.value.clone())

@@ -136,10 +136,10 @@ impl Services {
     pub fn command_ended(&self, by: &str, text: String) {
         let cluster = &self.core.cluster;
         let text = cluster.with_names(&text.replace("this node", &self.core.me.to_string()));
-        let event = orders::event(self.core.clock.now_ms(), by, &text);
+        let event = admin_commands::event(self.core.clock.now_ms(), by, &text);
         cluster
             .gossip()
-            .with(|gossip| orders::publish(gossip, &event));
+            .with(|gossip| admin_commands::publish(gossip, &event));
         self.activity.journal.add(event);
     }
 }

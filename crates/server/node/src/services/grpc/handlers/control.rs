@@ -10,7 +10,7 @@ use dynamokv_rpc::pb::{ControlCall, ControlReply};
 use dynamokv_security::{Role, audit};
 use tonic::{Request, Response, Status};
 
-use super::order::{AdminCommand, describe, one};
+use super::admin_command::{AdminCommand, describe, one};
 use super::{Handler, access, denied};
 
 #[tonic::async_trait]

@@ -2,9 +2,9 @@
 //! of a request, record admin commands, and pass each call on to [`Services`].
 
 mod admin;
+mod admin_command;
 mod control;
 mod monitor;
-mod order;
 mod records;
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use dynamokv_security::Access;
 use dynamokv_storage::Part;
 use tonic::{Request, Response, Status};
 
-use self::order::AdminCommands;
+use self::admin_command::AdminCommands;
 use super::Services;
 
 type Answer<T> = Result<Response<T>, Status>;

@@ -11,7 +11,7 @@ use dynamokv_rpc::{pb, status_of};
 use dynamokv_security::Access;
 use tonic::{Request, Response};
 
-use super::order::{AdminCommand, one};
+use super::admin_command::{AdminCommand, one};
 use super::{Answer, Handler, access};
 
 /// Runs a call whose service checks the roles of the caller.
