@@ -1,7 +1,6 @@
 //! A server under test: on TCP, or on pipes if time is paused.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use dynamokv_rpc::{Health, Listener, Result, ServerBuilder};
 use dynamokv_testkit::network::{self, Incoming};

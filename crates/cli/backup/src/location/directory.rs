@@ -81,7 +81,7 @@ impl Directory {
                 let found = if_exists(entry.path().metadata())?;
                 match (entry.file_name().into_string(), found) {
                     (Ok(name), Some(found)) if found.is_dir() => {
-                        drop(listing.directories.insert(name))
+                        listing.directories.insert(name);
                     }
                     (Ok(name), Some(found)) => drop(listing.files.insert(name, found.len())),
                     _ => {}

@@ -13,7 +13,7 @@ use dynamokv_rpc::pb::{self, RestoreMode};
 use tonic::Request;
 
 use crate::bulk::{CHECKPOINT, Loader, Method, Nodes, Pace, Pages, Progress, Services, key_of};
-use crate::command::order;
+use crate::command::admin_command;
 use crate::command::transfers::POLL;
 use crate::error::{Error, Result};
 use crate::output::{Screen, note};

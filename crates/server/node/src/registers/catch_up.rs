@@ -225,7 +225,7 @@ impl Attempts {
             .failed_at
             .is_some_and(|at| at.elapsed() < RETRY_IF_FULL)
         {
-            engine.check_quota()?;
+            engine.check_free_space()?;
         }
 
         let _alone = registers.catching_up.lock().await;

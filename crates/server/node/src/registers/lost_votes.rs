@@ -187,7 +187,7 @@ async fn judge(
         match registers.lost_votes.decision(id) {
             None => undecided.push(id),
             Some(Decision::Reported) if has_consent => {
-                drop(decisions.insert(id, Decision::Accepted))
+                decisions.insert(id, Decision::Accepted);
             }
             Some(_) => {}
         }

@@ -320,7 +320,7 @@ impl<'a> Proposer<'a> {
         let have_all_failed = !self.has_response && !self.answers.iter().any(is_silent);
 
         if have_all_failed && self.acceptors.has_live_quorum() {
-            self.acceptors.registers.store.engine().check_quota()?;
+            self.acceptors.registers.store.engine().check_free_space()?;
         }
         Ok(())
     }
@@ -385,7 +385,7 @@ impl<'a> Proposer<'a> {
 
             // Further attempts would only write the value on the other owners again and again.
             if self.has_failed_here {
-                self.acceptors.registers.store.engine().check_quota()?;
+                self.acceptors.registers.store.engine().check_free_space()?;
             }
 
             // A client whose round this attempt has interrupted needs time for a whole new one. On

@@ -226,7 +226,7 @@ impl<'a> Scan<'a> {
         let mut result = Ok(());
         while let Some(written) = rounds.next().await {
             if written.is_err() {
-                self.acceptors.registers.store.engine().check_quota()?;
+                self.acceptors.registers.store.engine().check_free_space()?;
             }
             result = result.and(written);
         }

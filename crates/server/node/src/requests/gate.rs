@@ -19,7 +19,7 @@ use dynamokv_vclock::CausalContext;
 use super::items::{self, Filling, OnLoss, Scope};
 use super::ordinary::{self, complete, read_visible, write_options};
 use super::write::{is_blind, write};
-use super::{Gate, crdt, delete_key, delete_range, keys, other_data, programs, room, typed_keys};
+use super::{Gate, crdt, delete_key, delete_range, keys, other_data, programs, quota, typed_keys};
 use crate::base::keyspaces;
 use crate::base::relayed::reported;
 use crate::cluster::quotas::Charge;
@@ -320,7 +320,7 @@ impl Admitted<'_> {
             Call::Get(_) => true,
             Call::Write(write) => {
                 is_blind(keyspace, &write.kind)
-                    && !room::is_limited(keyspace)
+                    && !quota::is_limited(keyspace)
                     && !may_leave_data(keyspace, write)
             }
             _ => false,
@@ -331,7 +331,7 @@ impl Admitted<'_> {
     /// caller.
     ///
     /// # Errors
-    /// Those of [`room::check`].
+    /// Those of [`quota::check`].
     pub(super) async fn into_write(
         self,
         context: CausalContext,
@@ -346,9 +346,9 @@ impl Admitted<'_> {
         };
 
         write.context = context;
-        if room::is_limited(keyspace) {
+        if quota::is_limited(keyspace) {
             let read = |read| ordinary::read(core, keyspace, read, Degrade::Never);
-            Box::pin(room::check(core, keyspace, &mut write, true, read)).await?;
+            Box::pin(quota::check(core, keyspace, &mut write, true, read)).await?;
         }
         Ok((write, write_options(keyspace, false, None)))
     }

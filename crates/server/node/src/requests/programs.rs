@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::crdt::string_reads;
 use super::time_left::TimeLeft;
-use super::{amend, ordinary, room};
+use super::{amend, ordinary, quota};
 use crate::base::relayed::reported;
 use crate::cluster::settings::first_use;
 use crate::objects::{ProgramCall, ProgramReply, WriteKind};
@@ -232,9 +232,9 @@ async fn by_last_writer(
 
     // The gate could not apply these rules, since only the result tells ttl and size.
     expiry::check_clock(&core.clock, &mut write)?;
-    if write.value.is_some() && room::is_limited(keyspace) {
+    if write.value.is_some() && quota::is_limited(keyspace) {
         let read = |read| ordinary::read(core, keyspace, read, Degrade::Never);
-        room::check(core, keyspace, &mut write, true, read).await?;
+        quota::check(core, keyspace, &mut write, true, read).await?;
     }
 
     let answer = match amend::object(core, keyspace, write, kind, write_options, None).await {

@@ -6,7 +6,7 @@ use dynamokv_coordinator::{Degrade, Error, PutRequest, WriteOptions};
 use super::data_path::DataPath;
 use super::ordinary::{self, visible_after_write, write_options};
 use super::time_left::TimeLeft;
-use super::{amend, other_data, room};
+use super::{amend, other_data, quota};
 use crate::objects::{Reply, WriteCall, WriteKind};
 use crate::registers;
 
@@ -27,10 +27,10 @@ pub(super) async fn write(
     r: Option<usize>,
 ) -> Result<Reply, Error> {
     let request = &mut call.request;
-    if room::is_limited(keyspace) && !call.kind.keeps_value() {
+    if quota::is_limited(keyspace) && !call.kind.keeps_value() {
         let read = |read| ordinary::read(core, keyspace, read, Degrade::Never);
         let replaces_all = call.kind.replaces_all();
-        Box::pin(room::check(core, keyspace, request, replaces_all, read)).await?;
+        Box::pin(quota::check(core, keyspace, request, replaces_all, read)).await?;
     }
 
     if keyspace.linearizable {

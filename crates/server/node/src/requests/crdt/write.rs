@@ -19,7 +19,7 @@ use super::{AT_ONCE, CrdtRequest, incomplete_read};
 use crate::base::{keyspaces, lost};
 use crate::objects::crdt::{range_of, sort_key};
 use crate::repair::expiry;
-use crate::requests::room;
+use crate::requests::quota;
 
 impl CrdtRequest<'_> {
     pub(super) async fn put(&mut self, kind: Kind, entries: Vec<Entry>) -> Result<(), Error> {
@@ -182,7 +182,7 @@ impl CrdtRequest<'_> {
         names: &[Bytes],
         values: &[Bytes],
     ) -> Result<(), Error> {
-        if !room::is_limited(self.keyspace) {
+        if !quota::is_limited(self.keyspace) {
             return Ok(());
         }
 

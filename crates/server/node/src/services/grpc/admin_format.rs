@@ -19,7 +19,7 @@ use crate::local::problems::Problem;
 use crate::local::problems::gossiped::KEY_PROBLEMS;
 use crate::membership::advice;
 use crate::membership::rebalance::StreamInStatus;
-use crate::services::activity::orders;
+use crate::services::activity::admin_commands;
 use crate::services::health::changes;
 
 /// Returns the open membership change as this node sees it.

@@ -13,7 +13,7 @@ use super::admin_format::{problem, transfers};
 use super::visible::values;
 use crate::cluster::settings::backups;
 use crate::local::admin_error::AdminError;
-use crate::services::activity::orders;
+use crate::services::activity::admin_commands;
 use crate::services::health;
 
 /// Bytes that are shown of a value: enough to tell values apart at a glance.
