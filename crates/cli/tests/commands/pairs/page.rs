@@ -1,6 +1,5 @@
 //! Writes the refused cells as a page of the reference, with one row for each reason.
 
-use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
@@ -23,14 +22,6 @@ field or counter by the calls of its own type.
 
 | Kind of data | Feature | Interface | Reason |
 |---|---|---|---|
-";
-
-const METHOD: &str = "
-## What is tested
-
-The test in `crates/cli/tests/commands/pairs` generates this page. It checks every combination of
-the following on three nodes:
-
 ";
 
 #[test]
@@ -61,11 +52,6 @@ fn page() -> String {
     for refusal in distinct(refused.iter().map(|cell| cell.refusal)) {
         page += &row(refusal, &refused);
     }
-
-    page += METHOD;
-    page += &list("Kinds of data", Data::ALL.iter().map(|data| data.link()));
-    page += &list("Features", Event::ALL.iter().map(|event| event.link()));
-    page += &list("Interfaces", Door::ALL.iter().map(|door| door.link()));
     page
 }
 
@@ -102,9 +88,9 @@ fn row(refusal: Refusal, refused: &[Refused]) -> String {
 
     format!(
         "| {} | {} | {} | {} |\n",
-        titles(&data, Data::ALL),
-        titles(&events, Event::ALL),
-        titles(&doors, Door::ALL),
+        links(&data, Data::ALL, Data::link),
+        links(&events, Event::ALL, Event::link),
+        links(&doors, Door::ALL, Door::link),
         refusal.reason
     )
 }
@@ -120,17 +106,12 @@ fn distinct<T: PartialEq>(values: impl Iterator<Item = T>) -> Vec<T> {
     found
 }
 
-fn titles<T: Display + PartialEq>(chosen: &[T], all: &[T]) -> String {
-    let others = Vec::from_iter(all.iter().filter(|&each| !chosen.contains(each)));
-    match others.as_slice() {
+/// Returns the cell for the chosen values, each with a link to its definition.
+fn links<T: Copy + PartialEq>(chosen: &[T], all: &[T], link: fn(T) -> &'static str) -> String {
+    let others = Vec::from_iter(all.iter().copied().filter(|each| !chosen.contains(each)));
+    match others[..] {
         [] => "all".to_owned(),
-        [other] => format!("all but {other}"),
-        _ => Vec::from_iter(chosen.iter().map(ToString::to_string)).join(", "),
+        [other] => format!("all but {}", link(other)),
+        _ => Vec::from_iter(chosen.iter().copied().map(link)).join(", "),
     }
-}
-
-/// Returns an item of a Markdown list, whose links each have a line.
-fn list(title: &str, links: impl Iterator<Item = &'static str>) -> String {
-    let links = Vec::from_iter(links).join(",\n  ");
-    format!("- **{title}:**\n  {links}\n")
 }
