@@ -1,4 +1,7 @@
 //! The trait through which backups and restores reach a cluster and report to the operator.
+//!
+//! A *claim* is a text that the cluster stores for a keyspace while it is being restored (see
+//! `restore::claim`). The *incarnation* of a keyspace counts how often it was dropped or cleared.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -14,13 +17,14 @@ pub trait Cluster {
     /// Why a call, or the backup or restore itself, has failed.
     type Error: From<Error> + Display;
 
-    /// Returns what the cluster has now, without the records of its tokens.
+    /// Describes the cluster as it is now, without the records of its access tokens.
     fn describe(&self) -> impl Future<Output = Result<Description, Self::Error>>;
 
-    /// Returns the records of the tokens.
+    /// Returns the records of the access tokens.
     fn tokens(&self) -> impl Future<Output = Result<Vec<String>, Self::Error>>;
 
-    /// Returns a page of records, which begins near this token.
+    /// Returns a page of records. `near` is a position on the ring near the start of the page, by
+    /// which a replica can be chosen.
     fn read(
         &self,
         request: &ReadRecordsRequest,
@@ -39,16 +43,16 @@ pub trait Cluster {
     /// Changes a setting of the cluster.
     fn set(&self, name: &str, value: &str) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Adds the records of tokens.
+    /// Adds the records of access tokens.
     fn add_tokens(&self, tokens: &[String]) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Makes the versions of new linearizable keys greater than `floor`.
     fn raise_versions(&self, floor: u64) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Returns the text that a restore has left with the present incarnation of a keyspace.
+    /// Returns the claim on the present incarnation of a keyspace. It is empty if there is none.
     fn claim(&self, keyspace: &str) -> impl Future<Output = Result<String, Self::Error>>;
 
-    /// Replaces that text, and records the event. The empty text ends the restore.
+    /// Replaces the claim on a keyspace, and records the event. The empty text ends the restore.
     fn set_claim(
         &self,
         keyspace: &str,
@@ -70,13 +74,13 @@ pub trait Cluster {
     /// Returns the time of the cluster, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 
-    /// Lets time pass.
+    /// Sleeps for this time.
     fn pause(&self, time: Duration) -> impl Future<Output = ()>;
 
     /// Shows a line to the operator.
     fn tell(&self, line: &str);
 
-    /// Names a key that a damaged file has cost.
+    /// Shows the operator a key that cannot be restored, because its file is damaged.
     fn tell_lost(&self, record: &Record);
 
     /// Shows that further records are done, and which share of the work that makes.
@@ -101,21 +105,21 @@ pub struct Description {
     pub restoring: BTreeSet<String>,
 }
 
-/// How the records of a backup meet those of a keyspace.
+/// What a restore does with the records that a keyspace already has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Mode {
-    /// The keyspace has none.
+    /// The keyspace has no records yet.
     #[default]
     Fill,
     /// The keyspace has a part of the backup, and what clients have done since. That stays.
     ContinuedFill,
-    /// Later writes and deletes stay.
+    /// Writes and deletes from after the backup stay.
     Merge,
     /// The values of the backup are new writes.
     Overwrite,
-    /// Likewise, but a linearizable key keeps a value that has an expiry.
+    /// As `Overwrite`, but a linearizable key keeps a value that has an expiry.
     OverwriteKeepingLeases,
 }
 
@@ -134,7 +138,8 @@ impl Mode {
     }
 }
 
-/// What has become of records. Each is in one count, apart from `replaced` and `outdated`.
+/// The number of restored records with each outcome. Each record is in exactly one count, apart
+/// from `replaced` and `outdated`, which are parts of other counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Account {

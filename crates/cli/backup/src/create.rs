@@ -17,10 +17,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::{Backup, Cluster, Draft, Error, Found, Manifest, Repository, SHARDS, Shard};
 
-/// An unfinished backup is continued, and is not pruned, for so long after its last progress. A
+/// How long after its last progress an unfinished backup is still continued, and is not pruned. A
 /// later command wants a backup of its own time.
 pub const ACTIVE_FOR: Duration = Duration::from_secs(3_600);
-/// A command that runs saves its progress within this time.
+/// A running command saves its progress within this time, so a longer silence shows that it has
+/// stopped.
 const SILENCE: Duration = Duration::from_secs(8);
 
 /// What a backup is to have, and how it is made.
@@ -29,7 +30,7 @@ const SILENCE: Duration = Duration::from_secs(8);
 pub struct CreateOptions {
     /// The keyspaces; empty for all.
     pub keyspaces: BTreeSet<String>,
-    /// Whether it has the records of the tokens.
+    /// Whether it has the records of the access tokens.
     pub tokens: bool,
     /// Whether it must be a full one.
     pub full: bool,
@@ -108,7 +109,8 @@ pub async fn create<C: Cluster>(
     Ok(backup.manifest().clone())
 }
 
-/// Marks in a manifest what has happened between its plan and that of a backup that would begin now.
+/// Records in `manifest` what has happened in the cluster during the backup. `now` is the plan of a
+/// backup that would begin now.
 ///
 /// # Errors
 /// A keyspace has become linearizable, so that its records do not fit the settings in the manifest.
@@ -137,11 +139,12 @@ fn note_changes(manifest: &mut Manifest, now: Manifest) -> Result<(), Error> {
     Ok(())
 }
 
+/// The state of one call of `create`.
 struct Creation<'a, C> {
     cluster: &'a C,
     repository: &'a Repository,
     options: &'a CreateOptions,
-    /// The part of each shard that is done.
+    /// The fraction of each shard that is done, for the display of progress.
     shares: [Cell<f64>; SHARDS as usize],
 }
 
@@ -177,6 +180,8 @@ impl<C: Cluster> Creation<'_, C> {
                 .is_some_and(|other| other.is_same_series(plan))
         });
 
+        // The files that exist are usable only if the options still allow them, and no keyspace has
+        // changed its settings or its incarnation.
         if let Some((name, Found::Unfinished(begun, saved_ms))) = last
             && options.resume != Some(false)
             && !(options.full && begun.base.is_some())
@@ -219,6 +224,7 @@ impl<C: Cluster> Creation<'_, C> {
         Ok(None)
     }
 
+    /// Opens an unfinished backup, and verifies its base again.
     async fn reopen(&self, name: &str) -> Result<Draft, Error> {
         let draft = self.repository.resume(name, self.options.random).await?;
         if let Some(base) = &draft.base {
@@ -286,6 +292,7 @@ impl<C: Cluster> Creation<'_, C> {
         }
     }
 
+    /// Copies one shard page by page, from where its saved progress ends.
     async fn copy(&self, draft: &Draft, number: u32) -> Result<Shard, C::Error> {
         let cluster = self.cluster;
         let width = u64::MAX / u64::from(SHARDS) + 1;
@@ -300,6 +307,7 @@ impl<C: Cluster> Creation<'_, C> {
             let page = cluster.read(&request, near).await?;
             near = page.next_token.max(first);
 
+            // Progress is the position of the next page within the shard's range of the ring.
             share.set(share.get().max((near - first) as f64 / width as f64));
             let done = self.shares.iter().map(Cell::get).sum::<f64>() / f64::from(SHARDS);
             cluster.advance("backing up", page.records.len(), done);

@@ -1,4 +1,8 @@
 //! A backup that is being written: it has a plan and progress files, but no manifest yet.
+//!
+//! The *plan* is the manifest without any data. A *shard* is one of 16 equal parts of the ring, and
+//! has its own progress file. The *base* of a differential backup is the full backup from which it
+//! differs. `create` drives these steps.
 
 use crate::manifest::{self, MANIFEST, PLAN, PRUNED};
 use crate::write::Progress;
@@ -10,8 +14,10 @@ pub struct Draft {
     pub(crate) location: Location,
     pub(crate) manifest: Manifest,
     pub(crate) base: Option<Backup>,
+    /// A random part of the file names, so that two commands that continue one backup do not
+    /// overwrite each other's records.
     pub(crate) run: String,
-    /// Of each shard, when the draft was opened.
+    /// The progress of each shard when the draft was opened.
     pub(crate) progress: Vec<Progress>,
 }
 
@@ -45,7 +51,7 @@ impl Draft {
         }
     }
 
-    /// What will be its manifest, without the shards.
+    /// Returns what will be its manifest, without the shards.
     pub fn plan(&self) -> &Manifest {
         &self.manifest
     }
@@ -61,7 +67,7 @@ impl Draft {
         ShardWriter::open(self, number, now_ms).await
     }
 
-    /// Writes the manifest, unless another command has done so. Returns the one that holds.
+    /// Writes the manifest, unless another command has done so. Returns the one that is stored.
     ///
     /// # Errors
     /// A file cannot be written, or files were deleted meanwhile.
@@ -74,8 +80,8 @@ impl Draft {
         Ok(backup.manifest().clone())
     }
 
-    /// Returns the backup, without its base. If `verify` finds damage, the backup is left to the next
-    /// prune instead.
+    /// Checks the files, writes the manifest, and returns the backup without its base. If `verify`
+    /// finds damage, the backup is marked for deletion by the next prune instead.
     pub(crate) async fn write_manifest(
         self,
         shards: Vec<Shard>,

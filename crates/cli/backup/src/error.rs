@@ -1,3 +1,5 @@
+//! The error type of backups and restores. Each variant says what the caller can do about it.
+
 /// Why a backup cannot be made, found, read or restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -54,7 +56,7 @@ pub enum Error {
     Lacking {
         /// What it lacks.
         reason: String,
-        /// Where that is.
+        /// Where to find what it lacks.
         advice: String,
     },
     /// Backup and cluster do not allow the restore. Nothing was written: follow the advice.

@@ -1,4 +1,9 @@
-//! The files of records: their names, their bytes, and the order of their records.
+//! The files that hold the records of a backup: their names, their bytes, and the order of their
+//! records.
+//!
+//! A file is a Zstandard frame and a checksum. The frame has a line that names the backup and the
+//! file, and then length-delimited records. A *shard* is one of 16 equal parts of the ring, and a
+//! *run* is what one start of the command has written for a shard.
 //!
 //! A file is packed and unpacked on the caller's thread, in about 20 ms. On a thread for blocking work
 //! its buffers could pile up: some allocators are late to reuse what another thread has freed.
@@ -16,14 +21,17 @@ use crate::{Error, Location, Manifest, Result, Shard};
 /// What a file has of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
+    /// The whole records.
     Data,
+    /// Only the keys, each with a hash of its record. A differential backup compares against these.
     Keys,
 }
 
 impl Kind {
     pub(crate) const ALL: &[Self] = &[Self::Data, Self::Keys];
 
-    /// Returns the kinds whose files are in `stored_bytes`, which earlier releases check too.
+    /// Returns the kinds of files whose sizes `Shard::stored_bytes` sums. Earlier releases check
+    /// that sum too, so it leaves out the keys files of a differential backup.
     pub(crate) fn counted(manifest: &Manifest) -> &'static [Self] {
         match manifest.base {
             Some(_) => &[Self::Data],
@@ -58,16 +66,20 @@ pub(crate) fn position(record: &Record) -> Result<Position> {
         true => key,
         false => key.with_sort(record.sort.clone())?,
     };
+    // Only a linearizable key has a version above 0.
     Ok((record.version > 0, key))
 }
 
-/// The start of a skippable frame of Zstandard with 16 bytes.
+/// The header of a skippable Zstandard frame of 16 bytes. The checksum is its content, so the file
+/// remains valid Zstandard.
 const TRAILER: [u8; 8] = [0x50, 0x2a, 0x4d, 0x18, 16, 0, 0, 0];
-/// Higher levels gain little, and take twice the time.
+/// The compression level. Higher levels gain little, and take twice the time.
 const LEVEL: i32 = 1;
-/// Far above any record, and below what would exhaust the memory.
+/// Limit of a decompressed file: far above any record, and below what would exhaust the memory.
 const CONTENT_BYTES_MAX: u64 = 1 << 30;
 
+/// Returns the line that begins a file's content. It reveals a file that was renamed, or copied
+/// from another backup.
 fn first_line(backup: &str, name: &str) -> String {
     format!("dynamokv backup 1 {backup}/{name}\n")
 }
@@ -130,7 +142,9 @@ pub(crate) struct Files {
     location: Location,
     backup: String,
     names: VecDeque<String>,
+    /// The name of the file that is being read.
     name: String,
+    /// The part of that file that is not decoded yet.
     rest: Bytes,
     next: Option<(Position, Record)>,
     /// Whether a file of data that cannot be read is replaced by that of its keys, or skipped.
@@ -192,6 +206,8 @@ impl Files {
         Ok(self.next.take().map(|(_, record)| record))
     }
 
+    /// Loads a file. With `salvages`, an unreadable one gives way to its keys file, which at least
+    /// tells which keys are lost.
     async fn load(&mut self, name: &str) -> Result<Bytes> {
         let loaded = load(&self.location, &self.backup, name).await;
         self.lacks_values = loaded.is_err();

@@ -12,13 +12,17 @@ use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gaps {
+    /// Any key of these partitions may be missing.
     missing: BTreeSet<u32>,
+    /// The latest writes of ordinary keys may be missing.
     outdated: BTreeSet<u32>,
+    /// The values of linearizable keys are not confirmed.
     unconfirmed: BTreeSet<u32>,
 }
 
 impl Gaps {
-    /// Takes the gaps out of the lost records of a page. The damaged keys stay there.
+    /// Moves the gaps into `self` from the `lost` list of a page, which has both gaps and damaged
+    /// keys. The damaged keys stay in the list.
     pub fn take_from(&mut self, lost: &mut Vec<Record>) {
         for (gap, partition) in lost.iter().filter_map(Gap::noted_in) {
             let partitions = match gap {

@@ -1,5 +1,9 @@
 //! The manifest of a backup, which describes its cluster, keyspaces and files, and is stored as
 //! JSON.
+//!
+//! A *shard* is one of 16 equal parts of the ring. A differential backup has only what differs from
+//! its *base*, an earlier full backup. A *switch* is a cluster setting that turns a feature on.
+//! *Gaps* are partitions of which too few replicas have answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +27,9 @@ pub const SHARDS: u32 = 16;
 
 pub(crate) const MANIFEST: &str = "manifest.json";
 const MANIFEST_COPY: &str = "manifest.json.zst";
+/// The manifest of an unfinished backup, without shards.
 pub(crate) const PLAN: &str = "plan.json";
+/// An empty file that marks a backup for deletion.
 pub(crate) const PRUNED: &str = "pruned";
 /// Begins the name of the setting that denies a certificate.
 pub(crate) const CERTIFICATE: &str = "certificate/";
@@ -46,7 +52,7 @@ pub struct Manifest {
     pub base: Option<Base>,
     /// The keyspaces that were asked for; empty for all.
     pub selection: BTreeSet<String>,
-    /// What operators had decided.
+    /// The keyspaces, settings and access tokens of the cluster.
     pub catalog: Catalog,
     /// The [`SHARDS`], in the order of their tokens.
     pub shards: Vec<Shard>,
@@ -79,20 +85,21 @@ pub struct Catalog {
     pub keyspaces: BTreeMap<String, Keyspace>,
     /// The cluster settings that were set, and the denied certificates, by their names.
     pub settings: BTreeMap<String, String>,
-    /// The records of the tokens, if they were asked for.
+    /// The records of the access tokens, if they were asked for.
     pub tokens: Option<Vec<String>>,
     /// The number of valid tokens, also if they were not asked for.
     #[serde(default)]
     pub valid_tokens: u64,
-    /// The ids of the revoked tokens, likewise.
+    /// The ids of the revoked tokens, also if tokens were not asked for.
     #[serde(default)]
     pub revoked_tokens: BTreeSet<String>,
-    /// The incarnations of the names that were dropped or cleared, also if they were not created.
+    /// How often each keyspace was dropped or cleared, also if it was not created.
     #[serde(default)]
     pub incarnations: BTreeMap<String, u64>,
 }
 
 impl Catalog {
+    /// Returns how often a keyspace was dropped or cleared.
     pub(crate) fn incarnation(&self, name: &str) -> u64 {
         let of_created = self
             .keyspaces
@@ -181,7 +188,7 @@ pub struct Shard {
     pub stored_bytes: u64,
     /// The live data of each keyspace, with what only the base has.
     pub usage: BTreeMap<String, Usage>,
-    /// Above all versions that its linearizable keys have had.
+    /// A number above all versions that its linearizable keys have had.
     pub version_floor: u64,
     /// The members that did not answer for some page.
     pub absent: BTreeSet<String>,
@@ -381,7 +388,8 @@ pub(crate) async fn load<T: DeserializeOwned>(
     serde_json::from_value(file["content"].take()).map_err(damaged)
 }
 
-/// Writes the copy of a manifest, from which a salvage can read it.
+/// Writes a compressed copy of a manifest, which a restore with `--salvage` reads if the manifest
+/// is damaged.
 pub(crate) async fn save_copy(location: &Location, manifest: &Manifest) -> Result<()> {
     let text = json!(manifest).to_string();
     file::save(location, ".", MANIFEST_COPY, &mut text.into())

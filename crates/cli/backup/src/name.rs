@@ -16,7 +16,7 @@ const EPOCH: &str = "-epoch";
 pub(crate) struct Order<'a> {
     epoch: u32,
     time: Option<&'a str>,
-    /// Names have whole seconds.
+    /// Orders backups of the same second, since names have only whole seconds.
     began_ms: u64,
 }
 
@@ -41,6 +41,7 @@ pub(crate) fn after(last: Option<Order<'_>>, plan: &Manifest, random: u32) -> St
     );
 
     let epoch = last.map_or(0, |last| {
+        // The new name has no epoch yet, so only the times are compared.
         let is_earlier = order(&name, Some(plan)) < Order { epoch: 0, ..last };
         last.epoch.saturating_add(is_earlier.into())
     });

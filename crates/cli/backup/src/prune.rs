@@ -1,7 +1,8 @@
-//! Deletes old backups.
+//! Decides which old backups can go, and deletes them.
 //!
 //! A *series* is the backups of the same keyspaces of the same cluster. A *base* is the full backup
-//! that a differential one needs.
+//! that a differential one needs. A backup is *usable* if its manifest and that of its base can be
+//! read, and *whole* if it also lacks nothing (see `Manifest::is_whole`).
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -32,6 +33,7 @@ impl Repository {
 
         // The newest comes first, since later backups decide whether an earlier one stays.
         for (name, found) in self.all().into_iter().rev() {
+            // Counts the later usable backups that can take the place of `of`.
             let later = |of: &Manifest| {
                 usable
                     .iter()
@@ -96,8 +98,10 @@ impl Repository {
         let (lost, mut kept): (Vec<_>, Vec<_>) = self
             .complete()
             .partition(|(name, _)| names.iter().any(|other| other == name));
+        // A series loses a backup only after one that stays has been read back.
         let mut unproved: Vec<_> = lost.into_iter().map(|(_, manifest)| manifest).collect();
 
+        // The sort is stable, so the loop sees whole backups first, and of these the latest.
         kept.sort_by_key(|(_, manifest)| manifest.is_whole());
         for (name, manifest) in kept.into_iter().rev() {
             if unproved.iter().any(|lost| lost.is_same_series(manifest))

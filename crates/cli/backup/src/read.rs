@@ -2,6 +2,8 @@
 //! which it differs.
 //!
 //! A *salvage* is a read that skips damaged files instead of failing.
+//!
+//! A *shard* is one of 16 equal parts of the ring, and has files of its own.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -20,7 +22,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Its description.
+    /// Returns its manifest.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
@@ -126,7 +128,7 @@ impl Records {
         Ok(entry.map(|(Entry::Whole(record) | Entry::Lost(record))| record))
     }
 
-    /// Goes on beyond files that cannot be read.
+    /// Makes this read a salvage, which continues beyond files that cannot be read.
     pub(crate) fn salvage(&mut self) {
         for files in self.base.iter_mut().chain([&mut self.own]) {
             files.salvages = true;
@@ -141,6 +143,7 @@ impl Records {
             .flat_map(|files| files.gaps)
     }
 
+    /// Returns the next entry of the merge of the backup and its base.
     pub(crate) async fn next_entry(&mut self) -> Result<Option<Entry>> {
         let entry = |record, is_lost| {
             if is_lost {

@@ -1,4 +1,7 @@
 //! Finds the backups in a location, which is a directory or a path in an S3 bucket.
+//!
+//! Each backup is a directory. It has a *plan*, the manifest without any data, until its manifest
+//! is written. The *base* of a differential backup is the full backup from which it differs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +15,7 @@ use crate::{Backup, Draft, Error, Location, Manifest, Result, SHARDS};
 #[derive(Debug)]
 pub struct Repository {
     pub(crate) location: Location,
-    /// By the names of their directories.
+    /// The backups, by the names of their directories.
     pub(crate) found: BTreeMap<String, Found>,
     /// The directories whose deletion was interrupted.
     pub(crate) pruned: Vec<String>,
@@ -142,6 +145,7 @@ impl Repository {
     /// # Errors
     /// [`Error::NotFound`], [`Error::Ambiguous`]
     pub fn latest(&self, wanted: &BTreeSet<String>) -> Result<&str> {
+        // An empty selection means that the backup has all keyspaces.
         let has = |Manifest { selection, .. }: &Manifest| {
             selection.is_empty() || !wanted.is_empty() && selection.is_superset(wanted)
         };
@@ -166,6 +170,7 @@ impl Repository {
         let ended = all.iter().rfind(|(_, found)| match found {
             Found::Complete(manifest) => fits(manifest),
             Found::Unfinished(..) => false,
+            // It may be the latest one, so the caller gets its error, not an older backup.
             Found::Unreadable(_) => true,
         });
         let (name, _) = ended
@@ -174,7 +179,7 @@ impl Repository {
         Ok(name)
     }
 
-    /// Takes the copy of each manifest that cannot be read, if that is intact.
+    /// Replaces each manifest that cannot be read by its copy, if that is intact.
     pub(crate) async fn salvage_manifests(&mut self) {
         for (name, found) in &mut self.found {
             if matches!(found, Found::Unreadable(_))
@@ -185,6 +190,8 @@ impl Repository {
         }
     }
 
+    /// Finds the base of a backup by the manifests, since its directory may have been renamed.
+    /// Returns `None` for a full backup.
     fn base_of(&self, manifest: &Manifest) -> Result<Option<Backup>> {
         let Some(base) = &manifest.base else {
             return Ok(None);
@@ -243,12 +250,14 @@ impl Repository {
     }
 }
 
-/// Returns `None` for a directory that is being deleted, or is empty.
+/// Reads the state of the backup in a directory. Returns `None` if the directory is being deleted,
+/// or is empty.
 async fn look(location: &Location) -> Result<Option<Found>> {
     if let Some(manifest) = manifest::load::<Manifest>(location, MANIFEST).await? {
         return Ok(Some(Found::Complete(manifest.into())));
     }
     let files = location.list().await?.files;
+    // `plan.json.*` is the temporary file of a plan that was not completely written.
     if files.contains_key(PRUNED) || files.keys().all(|name| name.starts_with("plan.json.")) {
         return Ok(None);
     }

@@ -22,6 +22,7 @@ pub struct Spans {
     held: Option<Record>,
     /// The start of the open span, unless that is the first of its key.
     from: Option<Bytes>,
+    /// The sort keys of the open span.
     kept: Vec<Bytes>,
 }
 
@@ -42,7 +43,7 @@ impl Spans {
         before
     }
 
-    /// Returns the last record.
+    /// Ends the open span, and returns the last record.
     pub fn finish(&mut self) -> Option<Record> {
         self.end_span(None)
     }
@@ -59,6 +60,7 @@ impl Spans {
     }
 }
 
+/// Returns a note: a value whose content type says what the sort key in it means.
 fn note(content_type: &str, sort: Bytes) -> RecordValue {
     RecordValue {
         value: sort,

@@ -4,6 +4,9 @@
 //! backup walks the keys files of its *base*, the last full backup, in step with the pages. It
 //! leaves out each record whose hash is unchanged, and writes an empty record for each key that has
 //! *vanished*: the base has it, but the cluster does not.
+//!
+//! A *shard* is one of 16 equal parts of the ring. A *run* is the files that one start of the
+//! command writes for a shard.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -22,14 +25,14 @@ use crate::{Draft, Result, Run, Shard, Usage, manifest};
 
 /// Size of a file before compression.
 const FILE_BYTES: usize = 8 << 20;
-/// An interruption loses at most so much work.
+/// Interval between saves of the progress. An interruption loses at most so much work.
 const SAVE_EVERY_MS: u64 = 5_000;
 
 /// How far a shard has come. All files that it names are durable.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Progress {
     pub(crate) shard: Shard,
-    /// In base64.
+    /// The cursor of the next page, in base64.
     cursor: String,
     /// Number of keys of the base that were compared.
     compared: u64,
@@ -208,6 +211,7 @@ impl<'a> ShardWriter<'a> {
         }
         let draft = self.draft;
         let shard = &mut self.progress.shard;
+        // The first file of this command begins a new run, and later ones extend it.
         let run = shard.runs.pop_if(|run| run.name == draft.run);
         let number = run.map_or(0, |run| run.files);
         for (kind, records) in [(Kind::Data, &mut self.data), (Kind::Keys, &mut self.keys)] {
@@ -257,7 +261,7 @@ fn is_stamped(record: &Record) -> Result<bool> {
     Ok(is_element && has_stamps(&decode_state(&record.state)?))
 }
 
-/// Returns what a record has that a reader gets at a time; `None` if that is nothing.
+/// Returns the live data of a record at `now_ms`, or `None` if it is deleted or has expired.
 pub(crate) fn usage(record: &Record, now_ms: u64) -> Result<Option<Usage>> {
     let sizes: Vec<usize> = if record.state.is_empty() {
         record

@@ -1,4 +1,5 @@
-//! The start times of actions in an open loop. They do not depend on the responses of the store.
+//! Computes when the operations of a benchmark (*actions*) start in an open loop, where start times
+//! do not depend on the responses of the store.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ pub struct Schedule {
     interval_s: f64,
     arrivals: Arrivals,
     rng: SeededRng,
-    /// Seconds; a sum of rounded durations would drift.
+    /// The next start time in seconds. It is a float, because a sum of rounded durations would
+    /// drift.
     next_s: f64,
     count: u64,
 }

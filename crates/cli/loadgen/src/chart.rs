@@ -1,4 +1,4 @@
-//! Line charts as SVG, drawn by `plotters`.
+//! Draws the line charts of a benchmark's HTML report as SVG, with `plotters`.
 
 use std::error::Error;
 use std::ops::Range;
@@ -49,7 +49,7 @@ pub(crate) struct Line {
     pub(crate) name: String,
     /// Index of the colour.
     pub(crate) colour: usize,
-    /// For the baseline of a comparison.
+    /// Whether it is dashed, as the baseline of a comparison is.
     pub(crate) dashed: bool,
     /// The names of the points, if they are marked.
     pub(crate) marks: Option<Vec<String>>,
@@ -64,6 +64,7 @@ impl Chart<'_> {
         let y = self.y.range(points().map(|point| point.1));
 
         let mut svg = String::new();
+        // Each scale is a type of its own in `plotters`, so each combination needs a call.
         match (self.x.logarithmic, self.y.logarithmic) {
             (true, true) => self.draw(&mut svg, x.log_scale(), y.log_scale())?,
             (true, false) => self.draw(&mut svg, x.log_scale(), y)?,

@@ -1,4 +1,5 @@
-//! Compares two results.
+//! Compares the throughput and latency of two benchmark results, for each run and each *action* (a
+//! kind of operation, such as a read or an update).
 
 use serde::Serialize;
 

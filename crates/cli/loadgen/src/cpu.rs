@@ -1,4 +1,5 @@
-//! CPU time during the measured part of a run.
+//! Measures the CPU time that the servers and the load generator use in a benchmark run, without
+//! its warm-up. An *action* is one operation of the workload.
 
 use std::fmt;
 use std::future::Future;
@@ -99,6 +100,7 @@ pub(crate) async fn metered<R>(
     let ended = timeout_at(start + plan.end(), &mut load).await;
     let to = edge();
     let used = from.zip(to).map(|(from, to)| CpuUse::between(&from, &to));
+    // The actions that are still in progress at the second reading are awaited only now.
     let result = match ended {
         Ok(result) => result,
         Err(_) => load.await,

@@ -29,6 +29,7 @@ pub(crate) struct Worker<T: Target> {
     pub(crate) plan: Plan,
     pub(crate) target: T,
     pub(crate) records: Arc<Records>,
+    /// The last known causal context of each record.
     pub(crate) memory: Arc<ContextCache<T::Context>>,
     pub(crate) recorder: Recorder,
     pub(crate) payload: Payload,
@@ -111,6 +112,7 @@ pub(crate) async fn open<T: Target>(
         joined(ended);
     }
     if !timed_out {
+        // Without a timeout, no action was left waiting for a permit.
         return 0;
     }
     let offered = schedule.take_while(|at| *at < end).count();
@@ -166,6 +168,7 @@ impl<T: Target> Worker<T> {
             read_first: false,
         };
         let remembered = || self.memory.get(index);
+        // `None` means that the key must be read first.
         let context = match (action, self.plan.contexts) {
             (Action::Insert, _) | (Action::Update, Contexts::Blind) => Some(T::Context::default()),
             (Action::Update | Action::Delete, Contexts::Remembered) => remembered(),

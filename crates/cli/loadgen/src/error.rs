@@ -1,3 +1,6 @@
+//! The error type of the load generator. Operations that fail during a run are not errors: the
+//! results count them.
+
 /// Why a run cannot start, or a record cannot be written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

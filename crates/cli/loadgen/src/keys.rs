@@ -1,4 +1,5 @@
-//! Keys and their distribution.
+//! Names the keys of a benchmark, and draws the one that each operation accesses. As in YCSB, a
+//! *record* is a key with its value. Records are numbered from 0.
 
 use bytes::Bytes;
 use rand_distr::{Distribution, Zipf};

@@ -1,4 +1,5 @@
-//! Waits for the start times of a schedule.
+//! Waits for the planned start times of operations in an open-loop benchmark, where a slow store
+//! does not slow the load.
 
 use std::future::Future;
 use std::time::Duration;
@@ -59,7 +60,7 @@ impl Pacer for ThreadPacer {
     }
 }
 
-/// Start times that have arrived and not been processed.
+/// Limit of the start times that have arrived and not been processed.
 const PENDING_MAX: usize = 1_024;
 /// Longest delay after which the thread notices that it was dropped.
 const SLEEP_MAX: Duration = Duration::from_millis(100);

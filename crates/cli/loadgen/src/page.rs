@@ -1,4 +1,5 @@
-//! Results as a self-contained HTML page.
+//! Renders benchmark results as a self-contained HTML page. An *action* is a kind of operation,
+//! such as a read or an update.
 
 use std::fmt::Write as _;
 
@@ -19,7 +20,8 @@ pub fn html(results: &Results, before: Option<&Results>) -> String {
 
     page.push_str("<div class=\"charts\">\n");
     for chart in charts(results, before) {
-        // The figures of a long run are worth more than one of their charts.
+        // A chart that fails is replaced by its error, so that the figures of a long run are not
+        // lost.
         let failed = |error| escape(&format!("{}: {error}", chart.title)).into_owned();
         page.push_str(&chart.svg().unwrap_or_else(failed));
     }
@@ -210,6 +212,7 @@ fn plain(value: &f64) -> String {
     (*value as f32).to_string()
 }
 
+/// Labels a position of 1 / (1 - quantile) as a percentile: 1000 is `99.9 %`.
 fn percentile(odds: &f64) -> String {
     let digits = odds.log10().round().max(0.0) as usize;
     let digits = digits.saturating_sub(2);

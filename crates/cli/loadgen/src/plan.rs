@@ -1,4 +1,7 @@
-//! The plan of a run.
+//! The plan of a benchmark run: which operations it sends, to which keys, how fast and for how
+//! long.
+//!
+//! An *action* is one operation of the workload. As in YCSB, a *record* is a key with its value.
 
 use std::time::Duration;
 
@@ -78,10 +81,10 @@ pub enum Arrivals {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Contexts {
-    /// That of the last response for the key in this run. Without one, the key is read first, which
-    /// counts.
+    /// The context of the last response for the key. Without one, the key is read first, and the
+    /// latency includes that read.
     Remembered,
-    /// That of a read before each write, which counts.
+    /// The context of a read before each write. The latency includes that read.
     Read,
     /// None: each write is concurrent with all others, so siblings accumulate until writes are
     /// refused.

@@ -1,4 +1,5 @@
-//! CPU time from the operating system.
+//! Reads the CPU time of the server processes and of the load generator from the operating system,
+//! for the results of a benchmark.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

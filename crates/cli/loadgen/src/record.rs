@@ -182,6 +182,7 @@ impl Recorder {
                     .entry(done.action)
                     .or_insert_with(Latencies::fine)
                     .add(latency);
+                // An action belongs to the window in which it ended.
                 let window = ended.as_secs() / self.window.as_secs().max(1);
                 record
                     .timeline

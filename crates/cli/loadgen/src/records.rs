@@ -18,7 +18,7 @@ pub(crate) struct Records {
     next: AtomicU64,
     /// All records below this number exist.
     count: AtomicU64,
-    /// Existing records above that.
+    /// Records above `count` whose insertion has ended before that of an earlier one.
     out_of_order: Mutex<BTreeSet<u64>>,
 }
 
@@ -109,6 +109,7 @@ impl Payload {
     }
 }
 
+/// Bytes beyond the largest value, so that values begin at different offsets and differ.
 const PAYLOAD_SLACK: usize = 64 << 10;
 
 #[cfg(test)]

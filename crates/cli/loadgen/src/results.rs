@@ -1,4 +1,7 @@
-//! The results of runs: plain data, stored as JSON and comparable.
+//! The results of benchmark runs: plain data, stored as JSON and comparable.
+//!
+//! An *action* is one operation of the workload, such as a read or an update. The *timeline*
+//! divides a run into equal intervals, called *windows*.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

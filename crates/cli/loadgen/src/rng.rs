@@ -1,11 +1,15 @@
-//! Random numbers from a seed.
+//! Seeded random numbers, so that a benchmark can be repeated. Each user of a seed draws from a
+//! *stream* of its own, which is independent of the others.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-/// The tasks of a run use the streams from 0.
+/// The stream of the start times. The tasks of a run use the streams from 0, so the other users
+/// take high numbers.
 pub(crate) const SCHEDULE_STREAM: u64 = u64::MAX;
+/// The stream of the bytes of values.
 pub(crate) const PAYLOAD_STREAM: u64 = u64::MAX - 1;
+/// The first stream of the tasks that fill the store before a run.
 pub(crate) const FILL_STREAMS: u64 = 1 << 32;
 
 /// One of many independent random sequences of a seed. The same seed and stream always return the

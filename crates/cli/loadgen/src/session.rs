@@ -1,4 +1,7 @@
-//! Sessions: fill a store with records, then run loads against it.
+//! The entry point of the load generator: a `Session` fills a store with records, and then runs
+//! loads against it.
+//!
+//! As in YCSB, a *record* is a key with its value. An *action* is one operation of the workload.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -195,6 +198,7 @@ impl<T: Target> Filler<T> {
     }
 
     async fn fill_one(&mut self, index: u64) -> Result<(), Failure> {
+        // An existing record is kept, but later writes need its context.
         let seen = self.target.read(key(index)).await?;
         let context = match seen.values {
             0 => {

@@ -1,4 +1,5 @@
-//! The interface to the store under load.
+//! The trait through which the load generator reaches the store that it measures, and the failures
+//! that the store can report.
 
 use std::fmt;
 use std::future::Future;

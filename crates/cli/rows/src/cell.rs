@@ -94,11 +94,13 @@ fn stays_text(text: &str) -> bool {
             .get(..word.len())
             .is_some_and(|start| start.eq_ignore_ascii_case(word))
     };
+    // A spreadsheet converts text such as `Mar 3` to a date.
     let is_date =
         word.len() >= 3 && MONTHS.iter().any(begins) && rest.contains(|c: char| c.is_ascii_digit());
     let is_boolean = ["true", "false"]
         .iter()
         .any(|name| name.eq_ignore_ascii_case(text.trim_end()));
+    // Text that begins with anything else might be a number or a formula.
     (!word.is_empty() || text.starts_with(['{', '[', '_']))
         && !is_date
         && !is_boolean
@@ -127,6 +129,7 @@ pub(crate) fn key(row: &mut Split, column: usize) -> Result<Bytes, String> {
     key.ok_or_else(|| "the key is empty; fill it in".into())
 }
 
+/// Reads a cell of the column `expires`: empty, a date, or milliseconds since the epoch with `ms`.
 pub(crate) fn expiry(cell: &str) -> Result<Expiry, String> {
     let text = bare(cell);
     if text.is_empty() {

@@ -1,4 +1,7 @@
-//! Makes records of the columns or fields that the options name.
+//! Turns a row of an arbitrary table, in CSV or JSON Lines, into a record to import.
+//!
+//! The options name the column of the key, and perhaps those of the sort key, the value and the
+//! expiry. Without a column for the value, the value is a JSON object of all columns but the keys.
 
 use std::{
     collections::BTreeSet,
@@ -33,7 +36,8 @@ pub(crate) struct Columns {
     value: Option<usize>,
     expires: Option<usize>,
     expires_unit: Option<TimeUnit>,
-    /// The columns that an object has only where they have content.
+    /// The columns without a name in the header. The JSON object leaves them out where they are
+    /// empty.
     pub(crate) unnamed: BTreeSet<usize>,
 }
 
@@ -106,6 +110,7 @@ impl Columns {
         })
     }
 
+    /// Returns the columns other than the keys as a JSON object.
     fn object(&self, names: &[String], fields: &[impl Field]) -> io::Result<Vec<u8>> {
         let mut out = BoundedValue::new(MAX_ROW_BYTES);
         out.write_all(b"{")?;

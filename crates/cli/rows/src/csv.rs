@@ -1,4 +1,7 @@
-//! Finds the header of CSV, and reads the rows below it.
+//! Reads a CSV file for an import: finds its header, and turns the rows below it into records.
+//!
+//! A *title* is text above the header, which is skipped. A row's *fault* is the reason why its
+//! cells cannot be trusted. It rejects that row, whereas an `Error` ends the file.
 
 use std::io::{Read, Write};
 
@@ -31,7 +34,7 @@ pub(crate) struct Table {
     is_export: bool,
     /// The row that was read to see whether it is a further sibling.
     ahead: Option<Result<Cells, Error>>,
-    /// What must precede rows for them to be read as they are here.
+    /// The `sep=` line and the header, which a copy of some rows needs to be read in the same way.
     pub(crate) preamble: Vec<u8>,
     pub(crate) skipped_lines: u64,
 }
@@ -71,6 +74,7 @@ impl Table {
         // The likeliest header, which is shown if no row has the key: the widest row, up to the first
         // one that a later row fits.
         let mut widest: Option<(u64, Header, Split)> = None;
+        // Whether a later row has had as many cells as `widest`.
         let mut is_fitted = false;
         let mut line_with_key = None;
 
@@ -95,6 +99,7 @@ impl Table {
 
             let (header, split) = Header::peek(source, 0, HEADER_REACH, delimiter, options)?;
             if header.has_key(options) && !header.is_title(source, &split, delimiter, options)? {
+                // A row above is as wide as this one, so it may be the header and this row data.
                 if !title.is_narrower_than(&header) {
                     line_with_key = Some(source.line);
                     break;
@@ -117,6 +122,7 @@ impl Table {
                 return Ok(Some(table));
             }
 
+            // This line is not the header, so it counts as a part of the title.
             let (line, _) = source.take(line.end, 1);
             title.add(&header);
             skipped_lines += u64::from(!header.names.is_empty());
@@ -127,6 +133,7 @@ impl Table {
             }
         }
 
+        // No header was found. The rest words the error.
         let Some((line, header, split)) = widest else {
             return Ok(None);
         };
@@ -356,6 +363,7 @@ impl Table {
         matches!(fits[..], [true, .., true]) && misfits * 10 <= fits.len()
     }
 
+    /// Returns a warning if the quotes of a row may have been meant as plain text.
     fn doubt_about_quotes(&self, split: &Split) -> Option<&'static str> {
         if self.is_export || !split.has_quotes {
             return None;

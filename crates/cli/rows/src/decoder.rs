@@ -7,6 +7,7 @@ use encoding_rs::{DecoderResult, Encoding, UTF_8};
 
 use crate::{Error, other_formats};
 
+/// Length of the start of the input that is examined for a byte-order mark and for other formats.
 const SAMPLE_BYTES: u64 = 1024;
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
@@ -17,6 +18,7 @@ pub(crate) struct Decoder<R> {
     decoder: Option<encoding_rs::Decoder>,
     chunk: Vec<u8>,
     encoding: &'static Encoding,
+    /// Whether the input begins with a byte-order mark.
     has_mark: bool,
 }
 
@@ -68,7 +70,7 @@ impl<R: Read> Decoder<R> {
             match result {
                 DecoderResult::InputEmpty => return Ok(length > 0),
                 DecoderResult::OutputFull => {}
-                // Never valid in UTF-8, so the row is bad, where U+FFFD would pass as text.
+                // 0xFF is never valid in UTF-8, so its row is rejected. U+FFFD would pass as text.
                 DecoderResult::Malformed(..) => out.extend_from_slice(&[0xFF]),
             }
         }
@@ -104,7 +106,8 @@ fn by_label(label: &str) -> Result<&'static Encoding, Error> {
     })
 }
 
-/// UTF-16 without a mark is often valid UTF-8, and would be stored with its zero bytes.
+/// Fails if the sample has a zero byte. UTF-16 without a byte-order mark is often valid UTF-8, and
+/// would be stored with its zero bytes.
 fn refuse_zero_bytes(sample: &[u8]) -> Result<(), Error> {
     let cause = "the line has a zero byte, as text in UTF-16 has; pass --encoding with utf-16le, \
         utf-16be or utf-8";

@@ -1,4 +1,5 @@
-//! The rows of counters, sets and maps, in any format.
+//! Describes a counter, a member of a set or a field of a map as an imported or exported row has
+//! it, and checks that the parts of such a row fit its type. CSV and JSON Lines share this.
 
 use bytes::Bytes;
 
@@ -78,6 +79,7 @@ pub(crate) const NOT_PLAIN: &str =
     "a counter, set or map has no sort key, content type or siblings; remove them";
 
 impl Parts {
+    /// Checks that the parts fit the type, and returns the element, or else why the row is bad.
     pub(crate) fn element(self) -> Result<Element, String> {
         let written = self.kind.unwrap_or_default();
         let kind = Kind::named(&written).ok_or_else(|| {
@@ -90,6 +92,7 @@ impl Parts {
 
         let has_number = self.number.is_some();
         let has_value = self.value.is_some();
+        // An export gives a row of the type `expiry` an empty value, so that is allowed.
         let is_time = self.expiry != Expiry::Unstated && self.value.iter().all(Bytes::is_empty);
         let name = match (kind, self.member, self.field) {
             (Kind::Counter, None, None) if has_number || has_value => Bytes::new(),

@@ -1,4 +1,4 @@
-//! The failures that end reading.
+//! The failures that end the reading of a file to import, and helpers that word them.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Reads the time at which a value expires.
+//! Parses the time at which an imported value expires: a date, or a number since the Unix epoch.
 
 use chrono::DateTime;
 
@@ -24,7 +24,7 @@ pub(crate) fn of_date(text: &str) -> Result<Expiry, String> {
     })
 }
 
-/// Reads a field of the column that the options name.
+/// Reads a field of the column that `--expires` names.
 pub(crate) fn of_field(text: &str, unit: Option<TimeUnit>) -> Result<Expiry, String> {
     let text = text.trim();
     if text.is_empty() {

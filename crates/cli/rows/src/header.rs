@@ -51,6 +51,7 @@ impl Header {
             return split_at(delimiter);
         }
 
+        // Tuples compare in order, so the first criterion that differs decides.
         let rank = |(header, split): &(Self, Split)| {
             (
                 header.has_key(options),
@@ -126,6 +127,7 @@ impl Header {
 
             let row = Split::peek(source, start, self.dialect, Reach::Lines(1))?;
             let (other, _) = Self::peek(source, start, Reach::Lines(1), delimiter, options)?;
+            // A rival is a later row that also names the key's column, and so could be the header.
             let is_rival = other.names != self.names
                 && columns::find(&other.names, key).is_some()
                 && !other.names[0].starts_with(|c: char| c.is_ascii_digit());

@@ -1,4 +1,5 @@
-//! Reads the rows of JSON Lines.
+//! Reads the rows of JSON Lines for an import. With `--key`, any objects are taken, and `columns`
+//! makes records of their fields. Without it, `own_json` reads them as an export.
 
 use std::{
     fmt,
@@ -35,6 +36,7 @@ pub(crate) fn resembles(line: &str) -> bool {
     let line = line.trim_start();
     line.starts_with('{')
         || line.starts_with('[')
+            // The first line of an array that goes on in later lines fails only at its end.
             && serde_json::from_str::<&RawValue>(line)
                 .err()
                 .is_none_or(|error| error.is_eof())

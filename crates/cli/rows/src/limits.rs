@@ -1,5 +1,5 @@
-//! The limits of a row. Each is checked as the row is read, since a few bytes of text can stand for
-//! an entry that takes many times their memory.
+//! The limits of an imported row. Each is checked as the row is read, since a few bytes of text can
+//! stand for an entry that takes many times their memory.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,5 @@
-//! The options for reading a file, such as its format, its encoding and the column of the key.
+//! The options for reading a file to import, such as its format, its encoding and the column of the
+//! key.
 
 use crate::SortNumbers;
 

@@ -1,4 +1,5 @@
-//! Names the files that people bring and the reader does not read, and says how to convert them.
+//! Recognises files that an import cannot read, such as workbooks, archives and the dumps of other
+//! stores. Each function returns an error message that says how to convert the file.
 
 const RECIPES: &str =
     "convert it as docs/guides/backup.md shows in \"Import from etcd, Consul or DynamoDB\"";

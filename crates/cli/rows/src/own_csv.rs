@@ -68,6 +68,7 @@ fn write_rows<'a>(
         for cell in [&*key, &sort, &content, &content_type] {
             write!(out, "{cell}{delimiter}")?;
         }
+        // The apostrophe keeps a spreadsheet from converting the time.
         match value.expiry {
             Expiry::At(ms @ ..END_OF_DATES_MS) => {
                 let time = UNIX_EPOCH + Duration::from_millis(ms);
@@ -118,6 +119,8 @@ impl OwnColumns {
         [Some(self.key), self.sort].map(|column| row.cells.get(column?))
     }
 
+    /// Returns the cell in the column `sibling`: a number, which is 1 by default, or the label that
+    /// gives the type of a counter, set or map.
     fn number<'a>(&self, row: &'a Split) -> &'a str {
         let cell = self.sibling.and_then(|column| row.cells.get(column));
         cell.map(|cell| bare(cell))
@@ -134,6 +137,7 @@ pub(crate) struct Siblings {
     address: [Option<String>; 2],
     /// The cell of the first row in the column `sibling`.
     first_number: String,
+    /// The cells in the column `sibling` that name a type instead of a number.
     labels: Vec<String>,
     record: Record,
     /// The cause for which the first bad row is bad.
@@ -154,6 +158,8 @@ impl Siblings {
         siblings
     }
 
+    /// Returns whether a row belongs to this record: as a further sibling, or as the number of an
+    /// element whose bytes were in the first row.
     pub(crate) fn is_continued_by(&self, row: &Split) -> bool {
         let follows = match self.columns.number(row) {
             "1" => false,

@@ -1,4 +1,8 @@
 //! Writes and reads the JSON Lines format of `dynamokv export`.
+//!
+//! A line has a key and either its siblings or one element of a counter, set or map. The *long
+//! form* lists the siblings in `values`. The *short form* has the fields of a single value beside
+//! the key. Bytes that are not UTF-8 go into a field whose name ends in `_base64`.
 
 use std::{
     fmt,
@@ -169,6 +173,7 @@ pub(crate) fn record(text: &str) -> Result<Record, String> {
         number: line.number,
         ..Parts::default()
     };
+    // Any field that only elements have makes the row one of a counter, set or map.
     if parts != Parts::default() {
         parts.value = either(line.value, line.value_base64, "value")?;
         parts.expiry = line.expires_ms;
@@ -217,6 +222,7 @@ fn value(sibling: Sibling) -> Result<Value, String> {
     })
 }
 
+/// Returns the bytes of a field that is given as text or as base64.
 fn either(
     text: Option<String>,
     base64: Option<String>,
@@ -236,6 +242,7 @@ fn either(
     }
 }
 
+/// Reads `null` as "never". A missing field does not get here, and stays `Unstated`.
 fn expiry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Expiry, D::Error> {
     Ok(Option::deserialize(deserializer)?.map_or(Expiry::Never, Expiry::At))
 }

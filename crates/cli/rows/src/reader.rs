@@ -1,4 +1,5 @@
-//! Reads a file of either format.
+//! The entry point for reading a file to import. It detects whether the file is CSV or JSON Lines,
+//! and returns its rows as records.
 
 use std::io::Read;
 
@@ -16,6 +17,7 @@ pub struct Reader<R> {
     format: Format,
     /// `None` for JSON Lines, and for an input without rows.
     table: Option<Table>,
+    /// Whether a copy of some rows needs a byte-order mark.
     needs_mark: bool,
     failed: bool,
 }

@@ -1,4 +1,5 @@
-//! Finds and counts the lines of the input.
+//! Buffers the decoded input of an import, and finds and counts its lines. The readers of CSV and
+//! JSON Lines can *peek* at lines by their offset, before they *take* them from the buffer.
 
 use std::{borrow::Cow, io::Read, mem, ops::Range};
 
@@ -11,12 +12,14 @@ use crate::{
     warning::Warnings,
 };
 
+/// The character with which DOS programs end a text file.
 const CTRL_Z: u8 = 0x1A;
 
 /// The input that has not been taken yet. Lines can be looked at before they are taken.
 pub(crate) struct Source<R> {
     decoder: Decoder<R>,
     buffer: BytesMut,
+    /// Whether the decoder may have more input.
     more: bool,
     /// The number of the first line in the buffer.
     pub(crate) line: u64,
@@ -61,6 +64,7 @@ impl<R: Read> Source<R> {
                     at = self.find_long_line_end(start)?;
                     continue;
                 }
+                // A CR at the end of the buffer may be the first half of CRLF.
                 [] | [b'\r'] if self.more => {
                     self.more = self.decoder.fill(&mut self.buffer)?;
                     continue;
@@ -87,6 +91,7 @@ impl<R: Read> Source<R> {
     fn find_long_line_end(&mut self, start: usize) -> Result<usize, Error> {
         let line = self.line;
         let limit = self.line_bytes_max;
+        // The range counts down the bytes that the line may still have.
         let mut room = 0..limit;
         self.search(start, |byte| match byte {
             b'\n' | b'\r' => Ok(true),

@@ -10,6 +10,7 @@ const NO_QUOTES: &str = "pass --no-quotes if all quotes in this file are plain t
 const BACKSLASH: &str = "has a quote after a backslash, but such escapes are not read; write the \
     quote twice instead, or export the data as JSON Lines";
 
+/// How a file separates and quotes its cells.
 #[derive(Clone, Copy)]
 pub(crate) struct Dialect {
     pub(crate) delimiter: char,
@@ -78,6 +79,7 @@ impl Split {
             cell.push_str(source.line_end(&line));
             match reach {
                 Reach::Lines(limit) if split.lines >= limit => break,
+                // The closing quote is looked for once for each cell, before the cell is copied.
                 Reach::Bytes(limit) if cell_end < line.end => {
                     let opened_in = source.line + split.lines - 1;
                     // The last line of the input may gain a line end.
@@ -141,7 +143,8 @@ impl Split {
         }
     }
 
-    /// With `--no-quotes`, a file that escapes its quotes would be stored with the backslashes.
+    /// Notes a fault in the quotes of a cell. It does not advise `--no-quotes` for a file that
+    /// escapes its quotes, which would then be stored with the backslashes.
     fn fail_for_quotes(&mut self, cell: &str, cause: &str) {
         match cell.ends_with('\\') || cell.contains("\\\"") {
             true => self.fail(BACKSLASH),

@@ -1,4 +1,5 @@
-//! Collects the places where a file may mean something other than what was read.
+//! Collects the warnings of an import: the places where a file may mean something other than what
+//! was read.
 
 use std::fmt;
 

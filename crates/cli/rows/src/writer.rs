@@ -1,4 +1,4 @@
-//! Writes an export.
+//! Writes records as the file of `dynamokv export`, in JSON Lines or CSV.
 
 use std::io::{self, BufWriter, Write};
 

@@ -1,4 +1,5 @@
-//! A path on a local or mounted disk.
+//! Stores the files of backups on a local or mounted disk. This is one of the two kinds of
+//! `Location`, whose methods state what each operation promises.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -9,6 +10,7 @@ use bytes::Bytes;
 
 use super::Listing;
 
+/// The path of a directory, or of a file for `get` and `put`.
 #[derive(Debug, Clone)]
 pub(super) struct Directory(PathBuf);
 
@@ -31,7 +33,8 @@ impl Directory {
         let Some(found) = self.run(|path| if_exists(path.metadata())).await? else {
             return Ok(None);
         };
-        // Allocated on this thread, which frees it.
+        // The buffer is allocated on the thread that will free it. Some allocators are late to
+        // reuse what another thread has freed.
         let mut bytes = Vec::new();
         let reserved = bytes.try_reserve_exact(found.len() as usize);
         reserved.map_err(|error| error.to_string())?;
@@ -46,6 +49,8 @@ impl Directory {
         self.run(move |path| {
             let directory = directory_of(path);
             create_directory(directory)?;
+            // The file gets its name only when it is complete, so a crash leaves no part of it
+            // under that name.
             let mut partial = path.as_os_str().to_owned();
             partial.push(format!(".{}.partial", process::id()));
             let written = File::create(&partial).and_then(|mut file| {
@@ -92,6 +97,7 @@ impl Directory {
         .await
     }
 
+    /// Runs file operations on a thread for blocking work, and words their error for the operator.
     async fn run<R: Send + 'static>(
         &self,
         work: impl FnOnce(&Path) -> io::Result<R> + Send + 'static,

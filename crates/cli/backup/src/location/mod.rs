@@ -26,7 +26,7 @@ enum Kind {
 /// The entries of a location, without the contents of its subdirectories.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
-    /// With their sizes.
+    /// The names of the files, with their sizes in bytes.
     pub(crate) files: BTreeMap<String, u64>,
     pub(crate) directories: BTreeSet<String>,
 }
@@ -108,7 +108,7 @@ impl Location {
         with_store!(file, store => store.get().await).map_err(|reason| file.failed(reason))
     }
 
-    /// The file is durable on return, and has all of its bytes whenever it exists.
+    /// Writes a file. It is durable on return, and has all of its bytes whenever it exists.
     pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
         let file = self.child(name);
         with_store!(file, store => store.put(bytes).await).map_err(|reason| file.failed(reason))
@@ -119,7 +119,7 @@ impl Location {
         with_store!(self, store => store.delete(names).await).map_err(|reason| self.failed(reason))
     }
 
-    /// A location that does not exist is empty.
+    /// Lists the entries. A location that does not exist is empty.
     pub(crate) async fn list(&self) -> Result<Listing> {
         with_store!(self, store => store.list().await).map_err(|reason| self.failed(reason))
     }

@@ -9,9 +9,10 @@ use super::RestoreOptions;
 use crate::manifest::CERTIFICATE;
 use crate::{Catalog, Cluster, Description, Manifest, Repository};
 
-/// Takes the place of the hash in the record of a token.
+/// Takes the place of the hash in the record of an access token that is revoked.
 const REVOKED: &str = "revoked";
 
+/// What a restore adds to the cluster besides the records.
 #[derive(Debug, Default)]
 pub(super) struct Additions {
     pub(super) settings: BTreeMap<String, String>,
@@ -21,6 +22,7 @@ pub(super) struct Additions {
 }
 
 impl Additions {
+    /// Works out the additions. `present` describes the cluster that is restored into.
     pub(super) fn of(
         cluster: &impl Cluster,
         repository: &Repository,
@@ -31,6 +33,7 @@ impl Additions {
         let is_whole = options.keyspaces.is_empty();
         let is_move = backup.cluster_id != present.id;
 
+        // Other backups may record that a token was revoked or a certificate denied.
         let mut readable = Vec::new();
         for (name, found) in repository.all() {
             readable.extend(found.manifest());
@@ -62,7 +65,8 @@ impl Additions {
         }
     }
 
-    /// Must precede the first record, which a denied certificate could otherwise read.
+    /// Denies the certificates. This must precede the first record, which a denied certificate
+    /// could otherwise read.
     pub(super) async fn deny_certificates<C: Cluster>(&self, cluster: &C) -> Result<(), C::Error> {
         self.set(cluster, |name| name.starts_with(CERTIFICATE))
             .await
@@ -91,8 +95,9 @@ impl Additions {
     }
 }
 
-/// Returns all settings but the switches and N, which depend on the nodes. A certificate can be
-/// allowed again, so the denials of earlier backups do not count.
+/// Returns the settings to restore: the feature delay, and the certificates that this backup or a
+/// later one denies. The feature switches and N are left out, since they depend on the nodes. A
+/// certificate can be allowed again, so the denials of earlier backups do not count.
 fn settings(all: &[&Manifest], backup: &Manifest) -> BTreeMap<String, String> {
     let since = all.iter().skip_while(|other| other.name != backup.name);
     let denials = since

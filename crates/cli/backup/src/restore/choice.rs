@@ -1,5 +1,8 @@
-//! Chooses the backup of a restore. One that would not bring the data back is refused, with the name
-//! of an earlier one that would. That one is never taken unasked: it may be weeks old.
+//! Chooses the backup that a restore reads.
+//!
+//! A backup that would not bring the data back is refused, with the name of an earlier one that
+//! would. That one is never taken unasked: it may be weeks old. A *salvage* (`--salvage`) accepts
+//! an incomplete backup. The *base* of a differential backup is the full backup that it needs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +22,8 @@ pub(super) struct Chosen {
     pub(super) gaps: Vec<String>,
 }
 
-/// `begun` is the backup of the restore that is continued.
+/// Chooses the backup, and checks that it has the wanted keyspaces. `begun` names the backup of an
+/// unfinished restore that is continued.
 pub(super) fn choose(
     cluster: &impl Cluster,
     repository: &Repository,
@@ -50,6 +54,7 @@ pub(super) fn choose(
     );
 
     let is_all = wanted.is_empty();
+    // The keyspaces of earlier backups are checked too, to notice one that this backup has lost.
     if is_all {
         let all = earlier.0.iter().map(|(_, other)| *other).chain([&manifest]);
         wanted.extend(all.flat_map(|other| other.usage().into_keys()));
@@ -79,6 +84,7 @@ pub(super) fn choose(
 
     for keyspace in &wanted {
         let keys = manifest.keys_of(keyspace);
+        // Advice that names an earlier backup with keys of this keyspace, if there is one.
         let better = earlier.with_keys_of(keyspace, |_| true);
         let or = |last_resort: String| match &better {
             Some(better) => format!("{better}; or {last_resort}"),
@@ -209,7 +215,8 @@ impl Earlier<'_> {
         Some(name)
     }
 
-    /// Names the latest one that fits and has all keys of a keyspace, at least one.
+    /// Returns advice to use the latest backup that `fits`, and has a keyspace completely, with at
+    /// least one key.
     fn with_keys_of(&self, keyspace: &str, fits: impl Fn(&Manifest) -> bool) -> Option<String> {
         let (name, manifest) = self.0.iter().rfind(|(_, other)| {
             let is_partial = other.emptied.contains(keyspace)

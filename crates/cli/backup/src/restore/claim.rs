@@ -17,7 +17,7 @@ use crate::{Cluster, Error, Mode, Repository};
 /// Number of claims that are read or written at the same time.
 const AT_ONCE: usize = 16;
 
-/// By the names of the keyspaces in the cluster.
+/// Claims, by the names of their keyspaces in the cluster.
 pub(super) type Claims = BTreeMap<String, Claim>;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,7 @@ pub(super) struct Claim {
     request: u64,
     /// The mode in which this keyspace is written.
     pub(super) mode: Mode,
+    /// A random number that tells this start of the command from others.
     run: u32,
 }
 
@@ -78,6 +79,7 @@ pub(super) async fn continued<C: Cluster>(
     let mut backup = options.backup.clone();
     let mut claims = read(cluster, &names).await?;
     claims.retain(|keyspace, claim| {
+        // Unless a backup is named, the first claim with these options decides which it is.
         let is_own = !options.anew
             && claim.request == request
             && *backup.get_or_insert_with(|| claim.backup.clone()) == claim.backup;
@@ -92,6 +94,7 @@ pub(super) async fn continued<C: Cluster>(
     Ok(claims)
 }
 
+/// Stores these claims in the cluster, in place of any others.
 pub(super) async fn take<C: Cluster>(cluster: &C, claims: &Claims) -> Result<(), C::Error> {
     let calls = stream::iter(claims).map(|(keyspace, claim)| async move {
         cluster
@@ -118,6 +121,7 @@ pub(super) async fn check<C: Cluster>(cluster: &C, own: &Claims) -> Result<(), C
     Err(Error::Disturbed(format!("keyspace {keyspace:?} is not restored: {cause}")).into())
 }
 
+/// Removes the claims on these keyspaces, and records `event`.
 pub(super) async fn end<'a, C: Cluster>(
     cluster: &C,
     keyspaces: impl IntoIterator<Item = &'a String>,
@@ -148,6 +152,7 @@ async fn read<'a, C: Cluster>(
 
     let mut claims = Claims::new();
     while let Some((keyspace, text)) = answers.next().await {
+        // A keyspace without a claim has the empty text, which does not parse.
         if let Ok(claim) = serde_json::from_str(&text?) {
             claims.insert(keyspace.clone(), claim);
         }

@@ -12,6 +12,9 @@
 //! Invariant: if the outcome [is complete](Outcome::is_complete), the cluster has answered for each
 //! record in this run, and no keyspace was dropped, cleared or claimed by another restore
 //! meanwhile.
+//!
+//! A *claim* is the mark of the second step. A *target* is a keyspace of the backup together with
+//! its name in the cluster.
 
 mod additions;
 mod choice;
@@ -42,9 +45,10 @@ const STEP_RECORDS: usize = 64;
 pub struct RestoreOptions {
     /// The name of the backup; by default that of the restore to continue, or else the latest.
     pub backup: Option<String>,
-    /// The names in the backup and in the cluster; empty for all, with tokens and settings.
+    /// Pairs of a keyspace's name in the backup and in the cluster. Empty means all keyspaces, with
+    /// access tokens and settings.
     pub keyspaces: Vec<(String, String)>,
-    /// How the records meet those that a keyspace has.
+    /// What becomes of the records that a keyspace already has.
     pub mode: Mode,
     /// Whether a merge may bring back keys whose deletes the cluster has forgotten.
     pub revive_deleted: bool,
@@ -160,7 +164,8 @@ impl Restore {
         self.is_continued
     }
 
-    /// Carries it out. The caller must look whether the outcome [is complete](Outcome::is_complete).
+    /// Runs the restore. The caller must check whether the outcome [is
+    /// complete](Outcome::is_complete).
     ///
     /// # Errors
     /// [`Error::Damaged`] before anything is written, [`Error::Disturbed`], and those of the cluster.
@@ -273,6 +278,8 @@ impl Restore {
                 }
 
                 record.keyspace.clone_from(&target.name);
+                // An overwrite must also remove the elements that the backup lacks. `Spans` adds
+                // the notes for that, and so returns each record one call later.
                 if !self.resets_key(&record, cluster.now_ms())? {
                     cluster.write(target.mode, record).await?;
                 } else if let Some(before) = spans.push(record) {

@@ -9,7 +9,8 @@ use super::claim::Claims;
 use super::targets::{Targets, has_records};
 use crate::{Cluster, Description, Error, Manifest};
 
-/// `claims` are those of the restore to continue, which has passed this check before.
+/// Fails if a merge into one of the keyspaces could bring deleted keys back. Keyspaces in `claims`
+/// belong to an unfinished restore, which has passed this check before.
 pub(super) async fn refuse<C: Cluster>(
     cluster: &C,
     targets: &Targets,

@@ -2,6 +2,9 @@
 //!
 //! A *target* is a keyspace of the backup together with its name in the cluster. *Late keys* are
 //! keys that are set aside when their keyspace is created or restored.
+//!
+//! A *claim* marks a keyspace whose restore is unfinished (see `claim`). The *incarnation* of a
+//! keyspace counts how often it was dropped or cleared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -31,7 +34,8 @@ pub struct Target {
     pub mode: Mode,
     /// The settings with which it is created; `None` if it exists, or needs no creation.
     pub creation: Option<String>,
-    /// Whether the keys that its name has become late keys, since they do not fit those settings.
+    /// Whether the keys that exist under its name become late keys, since they do not fit those
+    /// settings.
     pub replaces: bool,
     /// Whether it is linearizable.
     pub is_linearizable: bool,
@@ -41,7 +45,7 @@ pub struct Target {
     was_dropped: bool,
     /// Whether keys that are in the way of its creation may become late keys.
     may_replace: bool,
-    /// That of its name when the restore was planned.
+    /// The incarnation of the keyspace in the cluster when the restore was planned.
     incarnation: u64,
 }
 
@@ -76,7 +80,7 @@ impl Target {
     }
 }
 
-/// By the names in the backup.
+/// Targets, by the names of their keyspaces in the backup.
 pub(super) type Targets = BTreeMap<String, Target>;
 
 /// What a keyspace has, if it has any record.
@@ -127,14 +131,17 @@ pub(super) fn of(
             return Err(Error::refused(reason, OTHER_NAME));
         }
 
+        // A keyspace that the backup has no settings for is created only if the cluster demands it.
         let needed =
             (catalog.requires_keyspaces() && name != "default").then(KeyspaceSettings::default);
         let creation = saved.or(needed).filter(|_| !exists).map(|mut settings| {
+            // Settings from before 0.2.0 are converted.
             if !backup.catalog.has_adopted_keyspaces() {
                 settings = settings.upgraded(&old);
             }
 
-            // Before that switch no node takes the setting, and the upgrade adds it later.
+            // Until the cluster has turned `format-11` on, no node takes this setting. The upgrade
+            // adds it later.
             settings.redis_siblings &= catalog.has_format_11();
             settings
         });
@@ -248,6 +255,7 @@ async fn scan<C: Cluster>(
             let content = contents
                 .entry(record.keyspace)
                 .or_insert(Content::Tombstones);
+            // The record that says when a counter, set or map expires is not a value.
             if !record.values.is_empty() && record.sort != LIFETIME_SORT {
                 *content = Content::Values;
             }

@@ -1,4 +1,4 @@
-//! Chooses the source of the credentials.
+//! Chooses from the `AWS_` variables where the S3 client gets its credentials.
 //!
 //! `object_store` skips a source that lacks a variable, and ends at the role of the instance. A
 //! backup would then run with another identity than the operator has meant.
@@ -12,6 +12,7 @@ pub(super) type Variables = BTreeMap<String, String>;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Source {
     required: &'static [&'static str],
+    /// Variables that are not needed, but show that this source is meant.
     optional: &'static [&'static str],
 }
 

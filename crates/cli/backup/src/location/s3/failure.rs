@@ -1,4 +1,5 @@
-//! Tells why a request has failed, and whether another attempt may succeed.
+//! Classifies an error of `object_store`: why an S3 request has failed, and whether another attempt
+//! may succeed.
 
 use std::error::Error;
 use std::{io, iter};
@@ -82,6 +83,7 @@ impl Failure {
     }
 }
 
+/// Classifies a failure that has no HTTP status.
 fn cause_without_answer(error: &object_store::Error) -> Cause {
     use io::ErrorKind::{ConnectionReset, UnexpectedEof};
 
@@ -113,6 +115,7 @@ fn find<E: Error + 'static>(error: &object_store::Error) -> Option<&E> {
     chain(error).find_map(|error| error.downcast_ref())
 }
 
+/// Returns the text of the first XML element with this name.
 fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     Some(rest.split_once('<')?.0)

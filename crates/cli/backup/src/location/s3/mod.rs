@@ -1,5 +1,7 @@
-//! A path in a bucket of an S3-compatible store. `object_store` signs the requests.
-//! Files are small enough for one request.
+//! Stores the files of backups under a path in a bucket of an S3-compatible store. This is one of
+//! the two kinds of `Location`, whose methods state what each operation promises.
+//!
+//! `object_store` signs the requests. Files are small enough for one request.
 
 mod credentials;
 mod failure;
@@ -42,13 +44,15 @@ struct Bucket {
 
 impl Bucket {
     fn open(name: &str) -> Result<Self, String> {
-        // Ring, as for the nodes. It fails if the program has chosen a provider already.
+        // TLS uses the `ring` crate, as in the nodes. The call fails if the program has chosen a
+        // provider already.
         #[allow(deprecated)]
         let _ = rustls::crypto::ring::default_provider().install_default();
 
         let mut builder = settings::builder(&settings::variables())?.with_bucket_name(name);
         let client = builder.clone().build().map_err(Failure::from)?;
 
+        // Both clients share one provider of credentials.
         builder = builder.with_credentials(Arc::clone(client.credentials()));
         let algorithm = builder.get_config_value(&AmazonS3ConfigKey::Checksum);
         if algorithm.is_none() {
@@ -126,7 +130,8 @@ impl Path {
         }
 
         match self.upload(&bucket.checksumming, &bytes).await {
-            // Stores that do not know the header have no common error code for it.
+            // Stores that do not know the checksum header have no common error code for it, so the
+            // upload is tried without one.
             Err(refusal) if matches!(refusal.status, Some(400 | 501)) => {
                 match self.upload(&bucket.client, &bytes).await {
                     Ok(()) => {

@@ -1,4 +1,4 @@
-//! Retries requests during an outage, and reports the wait.
+//! Retries S3 requests during an outage, and reports the wait to the operator.
 //!
 //! The retries of `object_store` are silent, and do not tell an outage from a wrong endpoint.
 
@@ -54,6 +54,7 @@ impl Retry {
             .when(|failure| failure.cause != Cause::Permanent)
             .adjust(|failure, pause| {
                 let waited = first_failure.get_or_insert_with(Instant::now).elapsed();
+                // `None` is the least `Option`, so the retries end when no time is left.
                 pause.min(self.time_left(failure, waited))
             })
             .await;
@@ -85,7 +86,8 @@ impl Retry {
         Some(left)
     }
 
-    /// Awaits one attempt, which a server that hangs holds for minutes.
+    /// Awaits one attempt, and reports while it takes long: a server that hangs holds it for
+    /// minutes.
     async fn watch<T>(&self, attempt: impl Future<Output = T>) -> T {
         let began = Instant::now();
         let mut attempt = pin!(attempt);

@@ -1,4 +1,4 @@
-//! Turns the `AWS_` variables into the settings of a client.
+//! Turns the `AWS_` environment variables into the settings of an S3 client.
 
 use std::time::Duration;
 use std::{env, fs};
@@ -8,7 +8,7 @@ use object_store::{Certificate, ClientOptions, RetryConfig};
 
 use super::credentials::{Source, Variables};
 
-/// In the order of their precedence.
+/// The variables that can name the endpoint, in the order of their precedence.
 const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 /// These go into headers, and `object_store` panics at one that is invalid.
 const IN_HEADERS: [&str; 4] = [
@@ -50,6 +50,7 @@ pub(super) fn builder(variables: &Variables) -> Result<AmazonS3Builder, String> 
                 "{name} has a line break or another control character; remove it"
             ));
         }
+        // Variables that `object_store` does not know are ignored.
         if let Ok(key) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(key, value);
         }
@@ -63,11 +64,12 @@ pub(super) fn builder(variables: &Variables) -> Result<AmazonS3Builder, String> 
             .with_allow_http(endpoint.starts_with("http://"));
     }
 
+    // The module `retry` does the retrying, so that it can report the wait.
     let once = RetryConfig {
         max_retries: 0,
         ..RetryConfig::default()
     };
-    // Every store can delete single objects.
+    // Bulk deletes are off, since only the delete of a single object works in every store.
     Ok(builder.with_retry(once).with_disable_bulk_delete(true))
 }
 

@@ -1,4 +1,5 @@
-//! Decides for how long a failed request is retried.
+//! Decides for how long a failed S3 request is retried: long during an outage of the store, and
+//! briefly if the endpoint may just be wrong.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ pub(super) enum Cause {
 /// What earlier requests have shown of the server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Contact {
-    /// The endpoint may be mistyped.
+    /// No server has been reached yet, so the endpoint may be mistyped.
     #[default]
     Never,
     /// A server has been at the endpoint, so a failure is an outage.
