@@ -1,4 +1,5 @@
-//! Reads keys and values, and formats them for people and JSON.
+//! Reads the values that a user gives to a command, and formats the bytes of keys and values as
+//! text or base64, for people and for JSON.
 
 use std::ffi::OsStr;
 use std::io::Read as _;

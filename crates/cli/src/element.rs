@@ -1,4 +1,8 @@
-//! Counters, sets and maps as rows and in messages, without their reserved sort keys.
+//! Converts between the stored form of counters, sets and maps, and the form that exported rows and
+//! messages have.
+//!
+//! The cluster stores each element as an item under a reserved sort key, which users never see. The
+//! expiry of the whole key is an item too, under `LIFETIME_SORT`.
 
 use bytes::Bytes;
 use dynamokv::api::crdt::Kind;
@@ -36,6 +40,7 @@ pub(crate) fn from_item(mut record: Record) -> Record {
     element.kind = kind;
     element.name = name;
     for value in record.values.drain(..) {
+        // An element has up to two values: a number, marked by its content type, and bytes.
         if value.content_type.as_deref() == Some(NUMBER) {
             element.number = parse_number(&value.bytes);
         } else {

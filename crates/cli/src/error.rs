@@ -68,6 +68,7 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Returns whether a node has answered that the outcome of a change is unknown.
 pub(crate) fn is_unconfirmed(status: &Status) -> bool {
+    // A status with a source was made on this side, not sent by a node.
     status.code() == Code::Unknown && status.source().is_none()
 }
 
@@ -216,6 +217,7 @@ impl Error {
         }
     }
 
+    /// Returns the name of the kind in JSON.
     fn kind(&self) -> &'static str {
         match self {
             Self::WithHint { cause, .. } => cause.kind(),

@@ -43,7 +43,7 @@ impl<W: Write> Write for Json<W> {
     }
 }
 
-/// `keeps` gets the text from a control character on.
+/// Escapes each control character, unless `keeps` accepts the text that begins with it.
 fn except(text: &str, keeps: impl Fn(&str) -> bool) -> String {
     let mut escaped = String::with_capacity(text.len());
     for (at, letter) in text.char_indices() {
@@ -56,6 +56,7 @@ fn except(text: &str, keeps: impl Fn(&str) -> bool) -> String {
     escaped
 }
 
+/// Returns whether text begins with one of the ANSI colour codes that this program prints.
 fn starts_with_colour(text: &str) -> bool {
     const OF_LINES: [&str; 5] = ["0m", "31m", "32m", "33m", "90m"];
     const OF_CELLS: [&str; 6] = ["m", "39m", "38;5;8m", "38;5;9m", "38;5;10m", "38;5;11m"];

@@ -1,5 +1,5 @@
-//! Log of a process. A slow reader must not delay the node, so lines that it does not take in time
-//! are dropped and counted.
+//! Writes the log of a node or gateway to standard error, from a thread of its own. A slow reader
+//! must not delay the node, so lines that it does not take in time are dropped and counted.
 //!
 //! `tracing-appender` drops lines too, but does not report them in the log. If its queue is full at
 //! the end, it prints to standard output, which blocks if that is the same pipe.
@@ -167,6 +167,7 @@ impl<'a> MakeWriter<'a> for Lines {
 /// Each call writes one line.
 impl Write for &Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        // The line is counted first, or the writing thread could subtract it before it is added.
         self.count.waiting.fetch_add(1, Ordering::AcqRel);
         if self.queue.try_send(line.to_vec()).is_err() {
             self.count.waiting.fetch_sub(1, Ordering::AcqRel);

@@ -1,4 +1,5 @@
-//! `dynamokv`: see `dynamokv help`.
+//! The `dynamokv` program. It chooses the allocator, fits the runtime of a server to the memory
+//! limit, and leaves the command itself to `dynamokv_cli::run`.
 
 use std::env;
 use std::num::NonZeroUsize;
@@ -17,11 +18,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The commands that run a node or a gateway.
 const SERVERS: [&str; 4] = ["serve", "join", "replace", "gateway"];
-/// The code, the stacks and what the allocators reserve take most of it.
+/// The least address space with which a server starts. The code, the stacks and what the allocators
+/// reserve take most of it.
 const ADDRESS_SPACE_MIB_MIN: usize = 512;
 
 fn main() -> ExitCode {
     let mut runtime = Builder::new_multi_thread();
+    // The runtime is built before the arguments are parsed, so they are only searched here.
     let serves = env::args_os().any(|word| SERVERS.iter().any(|command| word == *command));
     let memory = serves.then(SystemMemory::read).flatten();
     if serves {

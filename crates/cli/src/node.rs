@@ -203,6 +203,7 @@ impl Connect {
             self.find_cluster().await;
         }
 
+        // With several addresses, a node must also answer, so that a frozen one is passed over.
         let attempt = |address: String| async move {
             let unreached = |reason| format!("cannot connect to {address}: {reason}");
             let admin = self.admin_of(&address).await.map_err(unreached)?;
@@ -564,6 +565,7 @@ pub(crate) async fn query_each<A>(
 /// Finds a node by its id, its name, or the first digits of the id. A name means a node that has
 /// left only if no other has it.
 pub(crate) fn find<'a>(members: &'a [Member], text: &str) -> Result<&'a Member> {
+    // The first rule that matches any node decides.
     let rules: [&dyn Fn(&Member) -> bool; 4] = [
         &|member| member.node == text,
         &|member| member.name == text && member.status() != NodeStatus::Left,

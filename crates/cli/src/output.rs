@@ -144,9 +144,9 @@ pub(crate) fn lines(mut table: Table) -> String {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Screen {
     pub(crate) format: Format,
-    /// Of standard output.
+    /// The colours of standard output.
     pub(crate) ink: Ink,
-    /// Of standard error.
+    /// The colours of standard error.
     pub(crate) error_ink: Ink,
     /// Whether a person can answer questions.
     pub(crate) interactive: bool,
@@ -242,7 +242,8 @@ pub(crate) fn note(line: &str) {
     print_escaped(&escape::line(line));
 }
 
-/// Prints text that is escaped already. No command fails for the lack of its reader.
+/// Prints text that is escaped already to standard error. A closed stream must not fail the
+/// command.
 fn print_escaped(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
 }
@@ -273,7 +274,7 @@ pub(crate) fn json(view: &impl Serialize) -> io::Result<String> {
     Ok(escape::json(&serde_json::to_string_pretty(view)?) + "\n")
 }
 
-/// A closed output must not stop the node.
+/// Prints a line to standard output. It ignores errors, since a closed output must not stop a node.
 pub(crate) fn print_line(line: &str) {
     let _ = writeln!(io::stdout(), "{}", escape::page(line, false));
 }

@@ -1,4 +1,5 @@
-//! Options for secrets, certificates and tokens.
+//! The command-line options by which a command identifies itself to a cluster: its secret, a
+//! certificate or an access token. Also keeps credentials out of arguments and error messages.
 
 use std::fmt;
 use std::path::PathBuf;

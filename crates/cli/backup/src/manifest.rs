@@ -17,7 +17,8 @@ use crate::{Error, Gaps, Location, Result, file};
 
 /// The latest format that this release reads. It writes the earliest one that a backup allows.
 pub const FORMAT: u64 = 3;
-/// The format of a backup in which no counter has stamps.
+/// The format of a backup in which no counter has *stamps*, the notes in which its values record
+/// their own lifetime.
 pub(crate) const SECOND_FORMAT: u64 = 2;
 /// The format of a backup in which no counter, set or map expires, no keyspace has added settings,
 /// and there are no [`Gaps`].
@@ -74,7 +75,7 @@ pub struct Base {
     pub ended_ms: u64,
 }
 
-/// The switch that a cluster turns on once it has no node of 0.1.1.
+/// The switch for the storage format 11, which a cluster turns on once it has no node of 0.1.1.
 const FORMAT_11: &str = "format-11";
 
 /// The entries of the catalog.

@@ -256,6 +256,8 @@ fn lifetime(record: &Record) -> Option<Lifetime> {
     lifetime_in(note.content_type.as_ref()?)
 }
 
+/// Returns whether a record is a counter with *stamps*, the notes in which its values record their
+/// own lifetime. They need the latest format of backups.
 fn is_stamped(record: &Record) -> Result<bool> {
     let is_element = record.sort.starts_with(SORT_PREFIX) && !record.state.is_empty();
     Ok(is_element && has_stamps(&decode_state(&record.state)?))

@@ -1,7 +1,9 @@
-//! Writes records in batches, each through a replica of its keys.
+//! Writes the records of an import or a restore in batches, each through a replica of its keys.
 //!
-//! A key always takes the same **lane**, and a lane has one batch in progress at a time. So two
-//! records of one key are written in their order, and never become siblings.
+//! A *lane* is one of four sequences of batches to a node. A key always takes the same lane, and a
+//! lane has one batch in progress at a time. So two records of one key are written in their order,
+//! and never become siblings. A *tag* is what the caller attaches to a record, and gets back if the
+//! record is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,7 +49,8 @@ pub(crate) enum Method {
 
 /// What has become of the records whose batches have ended. Each had a tag of the type `T`.
 pub(crate) struct Loaded<T> {
-    /// With those that have replaced other values.
+    /// The records that were written, including the `replaced` ones, which have replaced other
+    /// values.
     pub(crate) written: u64,
     pub(crate) replaced: u64,
     pub(crate) unchanged: u64,
@@ -225,6 +228,8 @@ async fn write<T>(nodes: &Nodes, method: Method, batch: Batch<T>) -> Result<Load
         let mut failures: BTreeMap<_, _> = failures.collect();
 
         let count = left.len();
+        // An invalid record, or one that fails a precondition, is refused for good. Any other
+        // failure is retried.
         let mut cause = None;
         for (index, (record, tag)) in std::mem::take(&mut left).into_iter().enumerate() {
             match failures.remove(&index) {
@@ -305,6 +310,7 @@ async fn send(
     }
 }
 
+/// Converts the response to an import into that to a restore, so that both are counted alike.
 fn with_none_kept(written: WriteRecordsResponse) -> RestoreBatchResponse {
     let mut response = RestoreBatchResponse::default();
     response.replaced = written.replaced;

@@ -1,4 +1,6 @@
-//! Sends requests that can be retried to whichever node answers, a replica if possible.
+//! Connects the bulk commands (backup, restore, export and import) to a cluster. It sends each
+//! request to a replica if possible, and retries it on other nodes. So only requests that are safe
+//! to repeat may go through it.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -26,13 +28,15 @@ use crate::error::{Error, Result};
 use crate::node::{Admin, Connect};
 use crate::output::Screen;
 
-/// A node tries each step of a request for 5 s, and a request has several.
+/// Timeout of a first attempt. A node tries each step of a request for 5 s, and a request has
+/// several.
 const ANSWER_TIME: Duration = Duration::from_secs(30);
-/// An attempt that has taken that long is followed by one with this many times as much time, up to
-/// the limit. A thin link may need that for a large value.
+/// Factor by which the timeout grows after a slow attempt has failed, up to `ANSWER_TIME_MAX`. A
+/// thin link may need that for a large value.
 const ANSWER_TIME_FACTOR: u32 = 4;
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(480);
-/// Until then, a node that has not answered may itself be waiting for another one.
+/// Time after which the user is told that a node has not answered. Until then, that node may itself
+/// be waiting for another one.
 const STEP_TIME: Duration = Duration::from_secs(7);
 /// How long a request is retried. The cluster notices a node that is down within this time.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,10 +47,11 @@ const MESSAGE_BYTES_MAX: usize = 512 << 20;
 
 /// The nodes of a cluster.
 pub(crate) struct Nodes {
-    /// That of the first of the given nodes that answered.
+    /// The status of the first node on the command line that has answered.
     pub(crate) status: StatusResponse,
     pub(crate) topology: Arc<Topology>,
     connect: Connect,
+    /// The address of that node.
     first: String,
     links: Links,
     waits: Waits,
@@ -172,6 +177,7 @@ impl Nodes {
                     } else if failure_in(&status).is_some() {
                         refusal = Some(error.to_string());
                     } else if sent.elapsed() >= timeout / 2 && timeout < ANSWER_TIME_MAX {
+                        // The link may only be slow, so the next attempt gets more time.
                         timeout *= ANSWER_TIME_FACTOR;
                         retries = Retries::default();
                     }
@@ -224,12 +230,13 @@ fn may_pass(status: &Status) -> bool {
     }
 }
 
-/// The pauses between the attempts of a request.
+/// Paces the attempts of a request. It holds the time of the first failure.
 #[derive(Default)]
 pub(super) struct Retries(Option<Instant>);
 
 impl Retries {
-    /// Waits, the longer the longer the request has failed. Returns whether another attempt is due.
+    /// Waits for half the time for which the request has failed, within limits. Returns whether
+    /// another attempt is due.
     pub(super) async fn pause(&mut self, nodes: &Nodes, cause: &str) -> bool {
         let failing = self.0.get_or_insert_with(Instant::now).elapsed();
         if (QUIET..TIMEOUT).contains(&failing) {

@@ -1,4 +1,7 @@
-//! Reads the records of a cluster page by page, and warns of absent nodes and damaged keys.
+//! Reads the records of a cluster page by page for a backup, an export or a restore, and warns of
+//! absent nodes and damaged keys.
+//!
+//! A *gap* is a partition of which too few replicas have answered.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +16,8 @@ use super::{Nodes, Pace, Services, key_of};
 use crate::error::Result;
 use crate::output::note;
 
-/// With a limit of the rate, a page has the data of so much time. Clients wait behind one scan.
+/// With a rate limit, a page has as many bytes as the rate allows in this time. Pages are kept
+/// small because the requests of clients wait behind one scan.
 const PAGE_TIME: Duration = Duration::from_millis(10);
 const PAGE_BYTES_MIN: u32 = 16 << 10;
 const PAGE_BYTES_MAX: u32 = 1 << 20;
@@ -71,6 +75,8 @@ impl<'a> Pages<'a> {
                 answer.node = self.nodes.topology.names().in_text(&answer.node);
             }
 
+            // A member that fails but is not known to be down may recover, so the page is read
+            // again, unless the command has already given up on that member.
             let known = self.absent.lock().await.clone();
             let awaited = page
                 .absent

@@ -9,9 +9,10 @@ use indicatif::{HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
 use crate::output::{Format, Screen, note};
 
 const LINE_EVERY: Duration = Duration::from_secs(10);
+/// The length of the bar, to which the share of the work is scaled.
 const STEPS: u64 = 1_000;
 
-/// The bar disappears when this is dropped.
+/// The display of a command's progress. The bar disappears when this is dropped.
 pub(crate) struct Progress {
     pub(crate) doing: &'static str,
     bar: Option<ProgressBar>,

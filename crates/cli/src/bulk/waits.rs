@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::output::{Format, Screen, note};
 
-/// A shorter wait is not told.
+/// The least wait that is reported to the user.
 pub(crate) const QUIET: Duration = Duration::from_secs(2);
 /// Least time between two lines, since many requests wait for the same nodes.
 const LINE_EVERY: Duration = Duration::from_secs(5);
@@ -17,6 +17,7 @@ const LINE_EVERY: Duration = Duration::from_secs(5);
 pub(super) struct Waits {
     /// Programs read the error from the same stream, so they get no lines.
     is_for_people: bool,
+    /// When the last line was printed.
     told: Mutex<Option<Instant>>,
 }
 

@@ -18,9 +18,9 @@ use crate::node::Connect;
 /// The idempotency key of a write, and the time of its first attempt.
 pub(super) struct Attempt {
     pub(super) idempotency_key: String,
-    /// Since the Unix epoch. The error message gives the user this time and not an age. An age
-    /// would be too low by the time of the retry, and a key that has forgotten the write could then
-    /// report that it was never applied.
+    /// The time of the first attempt, since the Unix epoch. The error message gives the user this
+    /// time and not an age. An age would be too low by the time of the retry, and a key that has
+    /// forgotten the write could then report that it was never applied.
     first_sent: Duration,
     pub(super) is_retry: bool,
 }

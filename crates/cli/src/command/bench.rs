@@ -1,4 +1,5 @@
-//! `dynamokv bench`: loads a cluster through the smart client.
+//! `dynamokv bench`: measures a cluster under load. `dynamokv_loadgen` generates the load, and this
+//! file lets it reach the cluster through `dynamokv_client`.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -132,6 +133,7 @@ fn read_results(path: &Path) -> Result<Results> {
     Ok(results)
 }
 
+/// Describes the setup, for the report.
 fn about(args: &BenchArgs, client: &Client) -> BTreeMap<String, String> {
     let topology = client.topology();
     let about = [
@@ -264,6 +266,7 @@ impl Target for Store {
 }
 
 async fn done(pipeline: &Pipeline, operation: Operation) -> Result<Done, Failure> {
+    // The first `await` submits the operation, and the second waits for its result.
     pipeline.submit(operation).await.await.map_err(failure)
 }
 
@@ -296,4 +299,5 @@ fn failure(error: dynamokv_client::Error) -> Failure {
     }
 }
 
+/// Interval between updates of the progress bar.
 const TICK: Duration = Duration::from_millis(200);

@@ -54,7 +54,7 @@ pub(super) async fn cancel(args: &CancelArgs, screen: &Screen) -> Result<()> {
     printed(screen.show(&cancelled))
 }
 
-/// The cluster forgets the name of a node that has left.
+/// Rewords the error for an unknown node, which may have left: the cluster then forgets its name.
 fn maybe_gone(error: Error) -> Error {
     match error {
         Error::NotFound(unknown) => Error::Refused(format!(

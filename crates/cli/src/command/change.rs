@@ -2,6 +2,8 @@
 //!
 //! A membership command shows a preview, asks for confirmation, and sends its request. With
 //! `--wait`, it then polls one member, the *observer*, until the change has finished.
+//!
+//! The *place* of a node is its weight and its zone.
 
 use std::fmt::Display;
 

@@ -1,4 +1,5 @@
-//! Connects a client that has the options of the command line.
+//! Creates the `dynamokv_client::Client` for commands that read or write keys, with the nodes,
+//! timeouts, keyspace and quorum of the command line.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::log;
 use crate::node::{Connect, refuse_exposure};
 use crate::output::note;
 
-/// Returns a client for the object, and its key there.
+/// Returns a client and the key to give to it. With `--sort`, the client is limited to the items of
+/// the key, and the returned key is the sort key.
 pub(super) async fn object<'a>(
     connect: &Connect,
     quorum: &Quorum,
@@ -67,7 +69,8 @@ pub(super) fn options(quorum: &Quorum) -> Options {
     }
 }
 
-/// Returns a client that gives up attempts as early as that of a program, for measurements.
+/// Returns a client with the default timeout of an attempt, as an application has it, for
+/// measurements.
 pub(super) async fn usual_client(connect: &Connect, quorum: &Quorum) -> Result<Client> {
     let client = connected_with(connect, Duration::ZERO).await?;
     Ok(with_quorum(&client, quorum))

@@ -1,4 +1,6 @@
-//! Serves the console from this machine, and shows what is beneath it in the terminal.
+//! `dynamokv console` serves the web console from this machine. `dynamokv top` and `dynamokv
+//! events` show some of the console's data in the terminal. The playground uses the helpers here
+//! too.
 
 use std::io::IsTerminal;
 use std::net::Ipv4Addr;
@@ -21,9 +23,10 @@ use crate::output::{Screen, print_line};
 use crate::view::{ShownEvents, ShownTop};
 
 const PORT: u16 = 7080;
-/// Time for the count of a small cluster, which the first look begins.
+/// Pause between the two requests of `top`. The first one starts a count in the nodes, which a
+/// small cluster finishes in this time.
 const COUNT_TIME: Duration = Duration::from_millis(300);
-/// The nodes check their own limit.
+/// Limit of a value that is written through the console. The nodes check their own limit.
 const VALUE_BYTES_MAX: usize = 64 << 20;
 
 pub(super) async fn top(args: &TopArgs, screen: &Screen) -> Result<()> {
@@ -50,7 +53,8 @@ pub(super) async fn console(args: &ConsoleArgs) -> Result<()> {
     let identity = cluster.identity().await?;
     let mut console = of_client(cluster, client);
     let mut fragment = String::new();
-    // Other users of this machine reach the port too.
+    // Other users of this machine reach the port too, so the console acts with the caller's
+    // identity only for a browser that has the secret from the printed address.
     if let Some(identity) = identity {
         let secret = Token::create(0).map_err(failed)?;
         fragment = format!("#secret={}", secret.secret());
@@ -98,7 +102,8 @@ pub(super) fn open(
     print_line(&format!(
         "the console is at {address}\npress Ctrl-C to stop"
     ));
-    // Every user of the machine can read the arguments of a program.
+    // An address with a secret is not passed to the browser, since every user of the machine can
+    // read the arguments of a program.
     if !args.no_browser && fragment.is_empty() && std::io::stdout().is_terminal() {
         let mut opener = Command::new(if cfg!(target_os = "macos") {
             "open"

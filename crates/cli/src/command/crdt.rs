@@ -1,4 +1,8 @@
-//! Commands for counters, sets and maps.
+//! The commands `dynamokv counter`, `set` and `map`, and advice for the user who gives such a key
+//! to a command for plain values.
+//!
+//! A *string* is a counter that a Redis client has set to bytes. A field of a map has two *halves*,
+//! a number and a value, of which it normally uses one.
 
 use std::time::Duration;
 
@@ -91,6 +95,7 @@ pub(super) async fn string(
     key: &KeyBytes,
     quorum: Option<&Quorum>,
 ) -> std::result::Result<Option<RedisString>, Failure> {
+    // A counter is one element with the empty name.
     let mut get = Crdt::new(CrdtKind::Counter, Action::Get(vec![Bytes::new()]));
     get.accepts_string = true;
 
@@ -151,6 +156,7 @@ struct Run<'a> {
     client: Client,
     target: &'a Target,
     screen: &'a Screen,
+    /// Whether the command adds to a number, so that a retry could count twice.
     is_addition: bool,
 }
 

@@ -1,4 +1,8 @@
-//! Commands that read and write keys.
+//! The commands `dynamokv get`, `put`, `touch`, `delete` and `range`.
+//!
+//! A *plain value* is the value of a key itself, as opposed to its items or its counter, set or
+//! map. A *string* is what a Redis client has set in a keyspace that keeps siblings, where it is
+//! stored as a counter. To *settle* a write is to find out for good whether it was applied.
 
 use dynamokv_client::{
     Client, Context, DataType, ItemRange, NewValue, Reason, Seen, Versions, Written,
@@ -26,7 +30,8 @@ pub(super) async fn get(args: &GetArgs, screen: &Screen) -> Result<()> {
     let (client, key) = object(&args.connect, &args.quorum, &args.key).await?;
     let versions = client.get_after(key.to_owned(), &after).await;
 
-    // The string of a Redis client is no plain value. Without one, the refusals below say why.
+    // A key without a plain value may have a string. If it has none, the errors below say why
+    // nothing was found.
     let lacks_value = versions.as_ref().map_or_else(is_wrong_type, |found| {
         found.is_empty() && found.version.is_none()
     });
@@ -123,6 +128,7 @@ pub(super) fn write_raw(screen: &Screen, bytes: &[u8]) -> Result<()> {
 }
 
 pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
+    // Version 0 stands for a key that does not exist.
     let condition = args.if_version.or(args.if_absent.then_some(0));
     let write =
         Write::new(&args.connect, &args.quorum, &args.key, &args.retry).if_version(condition);
@@ -139,6 +145,8 @@ pub(super) async fn put(args: &PutArgs, screen: &Screen) -> Result<()> {
         Some(text) => (context_from("--context", text)?, None),
         None if args.blind || condition.is_some() => (Context::new(), None),
         None => {
+            // The key is read first, so that the write replaces its values instead of becoming
+            // their sibling.
             let seen = client.seen_for_put(key.to_owned()).await;
             let seen = write.outcome(&client, seen).await?;
             let replaced = seen.as_ref().map(|seen| seen.values);
@@ -234,7 +242,8 @@ pub(super) async fn delete(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     let mut written = written.map_err(|error| write.failed(&client, &error))?;
     written.degraded |= is_degraded;
 
-    // The node names only what its own replica has.
+    // `remains` is the data that the key has beside its value. The node names only what its own
+    // replica has, so an empty list is checked by a read.
     if written.version.is_none() && written.remains.is_empty() {
         written.remains = whole_key::remains(&client, key).await;
     }

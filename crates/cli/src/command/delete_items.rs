@@ -1,4 +1,5 @@
-//! Deletes the items of a key.
+//! `dynamokv delete --items`: deletes the items of a key, or a range of them, and says what else
+//! the key still has.
 
 use bytes::Bytes;
 use dynamokv_client::ItemRange;
@@ -42,7 +43,8 @@ pub(super) async fn run(args: &DeleteArgs, screen: &Screen) -> Result<()> {
     printed(screen.show(&DeletedItems::new(keyspace, key.as_bytes(), deleted)))
 }
 
-/// An empty bound is refused, because a variable without a value would otherwise delete all items.
+/// Returns a bound of the range, which is empty for an open end. An empty argument is refused,
+/// because a shell variable without a value would otherwise delete all items.
 fn bound(option: &str, sort: Option<impl Into<Bytes>>) -> Result<Bytes> {
     match sort.map(Into::into) {
         Some(sort) if sort.is_empty() => Err(Error::Usage(format!(

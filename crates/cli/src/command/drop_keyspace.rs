@@ -1,4 +1,5 @@
-//! Drops or clears a keyspace: shows its size, asks, and sends the admin command.
+//! `dynamokv keyspace drop` and `clear`: shows the size of the keyspace, asks, and sends the admin
+//! command. Both delete all keys, but a clear keeps the keyspace and its settings.
 
 use dynamokv::api::KeyspaceSettings;
 

@@ -1,4 +1,8 @@
-//! Writes the keys of a keyspace to a file or a pipe.
+//! `dynamokv export`: writes the keys of a keyspace to a file or a pipe, in a format of
+//! `dynamokv_rows`.
+//!
+//! A file grows under a temporary name, as a *partial* file, and is renamed at the end. A *gap* is
+//! a partition of which too few replicas have answered.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
@@ -152,7 +156,7 @@ impl Lacking {
     }
 }
 
-/// Passes on all pages, or as many as are taken.
+/// Reads the keyspace, and sends its pages to the writer until that stops taking them.
 async fn read(
     args: &ExportArgs,
     nodes: &Nodes,
@@ -181,6 +185,7 @@ async fn read(
         lacking.gaps.take_from(&mut page.lost);
         lacking.damaged_keys += page.lost.len();
         if let Some(progress) = &progress {
+            // Pages follow the ring, so the position on it is the share that is done.
             progress.advance(page.records.len(), Some(near as f64 / u64::MAX as f64));
         }
         if to.send(page.records).await.is_err() || cursor.is_empty() {
@@ -279,7 +284,8 @@ impl Partial {
             {
                 use std::os::unix::fs::{MetadataExt, fchown};
 
-                // The mode refers to these two. Only root may set the owner, a member the group.
+                // The mode refers to the owner and the group. They are set separately: only root
+                // may set the owner, but a member of the group may set that.
                 let _ = fchown(&file, None, Some(replaced.gid()));
                 let _ = fchown(&file, Some(replaced.uid()), None);
             }

@@ -79,8 +79,8 @@ pub(super) fn failed(
     }
 }
 
-/// Completes the commands in an advice that name a `KEY` by its keyspace. Without that, they would
-/// read or delete the key of that name in `default`.
+/// Adds `-k KEYSPACE` to the commands in a piece of advice that name a `KEY`. Without that, they
+/// would read or delete the key of that name in `default`.
 pub(super) fn in_keyspace(client: &Client, advice: &str) -> String {
     match client.keyspace() {
         "default" => advice.to_owned(),
@@ -88,6 +88,7 @@ pub(super) fn in_keyspace(client: &Client, advice: &str) -> String {
     }
 }
 
+/// Returns the advice for a request that has failed a precondition.
 pub(super) fn hint_for_refusal(reason: Reason) -> &'static str {
     match reason {
         Reason::WrongType => {

@@ -29,6 +29,7 @@ pub(super) struct SpaceCheck<'a> {
 }
 
 impl<'a> SpaceCheck<'a> {
+    /// Returns a check that never refuses.
     pub(super) fn warning(connect: &'a Connect) -> Self {
         Self {
             connect,
@@ -37,11 +38,12 @@ impl<'a> SpaceCheck<'a> {
         }
     }
 
+    /// Returns a check that refuses clear shortages, unless `--ignore-space` is given.
     pub(super) fn refusing(connect: &'a Connect, args: &SpaceArgs) -> Self {
         Self::unless_ignored(connect, Refuses::Clear, args.ignore_space)
     }
 
-    /// For a change that cannot be cancelled.
+    /// Returns a check that refuses any shortage, for a change that cannot be cancelled.
     pub(super) fn for_good(connect: &'a Connect, ignores_space: bool) -> Self {
         Self::unless_ignored(connect, Refuses::All, ignores_space)
     }
@@ -72,6 +74,7 @@ impl<'a> SpaceCheck<'a> {
     ) -> Result<Vec<Shortage>> {
         let mut shortages = cluster(self.connect)?.shortages(members, shares).await;
 
+        // The new node does not run yet, so it cannot be asked for its free space.
         let is_new = |share: &&PlannedShare| members.iter().all(|of| of.node != share.node);
         if let Some((share, free_bytes)) = shares.iter().find(is_new).zip(self.new_node_free_bytes)
         {

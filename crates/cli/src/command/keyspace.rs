@@ -1,4 +1,8 @@
-//! Shows and changes the settings of keyspaces.
+//! The `dynamokv keyspace` commands, which create, update, show and list keyspaces. Drops and
+//! clears are in `drop_keyspace`.
+//!
+//! The settings of a keyspace are one cluster setting. A new keyspace can be *pending* until the
+//! members have confirmed it, and is *open* after that.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -253,6 +257,7 @@ async fn created(
             note(&format!("waiting for {names} to confirm the new keyspace"));
         }
 
+        // The wait is longer while all members that are awaited are up.
         if began.elapsed()
             > if down.is_empty() {
                 timeout + CREATION_MAX
@@ -280,5 +285,6 @@ fn only(mut answer: SettingsResponse, keyspace: &str) -> SettingsResponse {
     answer
 }
 
+/// Time that a creation gets beyond the timeout, if it waits for no member that is down.
 const CREATION_MAX: Duration = Duration::from_secs(60);
 const NEW_NAME: &str = "use another name, or delete the keyspace with `dynamokv keyspace drop`";

@@ -1,4 +1,5 @@
-//! What the nodes know of a keyspace: its settings and its size.
+//! Helpers for the commands that concern a keyspace: they find its settings in a node's list of
+//! cluster settings, and ask a node for its size.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +10,13 @@ use dynamokv_rpc::pb::{KeyspaceSizeRequest, KeyspaceSizeResponse, SettingsRespon
 use crate::error::Result;
 use crate::node::{Admin, Client};
 
+/// The advice for a change of a keyspace whose outcome is unknown.
 pub(super) const CHECK: &str = "check with `dynamokv keyspace list` whether it was applied";
 
 /// Longest time for which a command counts keys without being asked to.
 pub(super) const COUNT_MAX: Duration = Duration::from_millis(500);
 
+/// Returns the settings of a keyspace; `None` if it was not created, or they cannot be parsed.
 pub(super) fn settings_of(answer: &SettingsResponse, keyspace: &str) -> Option<KeyspaceSettings> {
     let words = value_of(answer, &KeyspaceSettings::name_of(keyspace))?;
     KeyspaceSettings::from_listing(keyspace, words, |name| value_of(answer, name)).ok()

@@ -17,13 +17,14 @@ pub(super) fn name_of(keyspace: &str) -> String {
     format!("{PREFIX}{keyspace}")
 }
 
-/// Returns what a node shows of them; `None` if the keyspace keeps none.
+/// Returns the entry in the settings that describes the late keys of a keyspace; `None` if it keeps
+/// none.
 pub(super) fn of<'a>(answer: &'a SettingsResponse, keyspace: &str) -> Option<&'a ClusterSetting> {
     let name = name_of(keyspace);
     answer.settings.iter().find(|setting| setting.name == name)
 }
 
-/// Warns of each keyspace in the answer that has some.
+/// Warns of each keyspace in the answer that has late keys.
 pub(super) fn warn(answer: &SettingsResponse) {
     for setting in answer.settings.iter().filter(|setting| setting.keys() > 0) {
         if let Some(keyspace) = setting.name.strip_prefix(PREFIX) {

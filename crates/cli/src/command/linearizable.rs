@@ -1,4 +1,6 @@
-//! Commands that only linearizable keys have.
+//! The commands that only linearizable keys have. `dynamokv increment` adds to a number. `dynamokv
+//! settle` finds out whether a write with an unknown outcome was applied, and makes sure that it is
+//! not applied later.
 
 use dynamokv_client::{Increment, Options};
 
@@ -64,7 +66,7 @@ async fn settle(args: &SettleArgs, screen: &Screen) -> Result<()> {
     })?;
 
     let shown = screen.show(&Settled::new(keyspace, key.as_bytes(), written.as_ref()));
-    // Before the result of printing, since a closed pipe counts as success.
+    // This error comes before one of printing, since a closed pipe counts as success.
     if written.is_none() {
         let message = format!("{key}: the write was not applied, and never will be");
         let hint = "if you still need the write, send it with a new idempotency key";

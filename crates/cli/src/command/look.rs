@@ -1,4 +1,5 @@
-//! Commands that show the cluster without changing it.
+//! Commands that show the cluster without changing it: `dynamokv members`, `ring`, `locate`,
+//! `hints`, `exchanges` and `workers`.
 
 use dynamokv::objects::crdt::sort_key;
 use dynamokv_client::CrdtKind;
@@ -65,6 +66,8 @@ pub(super) async fn locate(args: &LocateArgs, screen: &Screen) -> Result<()> {
         query_each(&args.connect, &holders, element_of),
     );
 
+    // Without `--member` or `--field`, the key may be a plain value or a counter. The counter is
+    // shown only if no node has a value.
     let has_value = any_answer(&values, |copy| !copy.values.is_empty());
     let has_element = any_answer(&elements, |copy| !copy.values.is_empty());
     let located = if kind != CrdtKind::Counter || (has_element && !has_value) {

@@ -1,4 +1,5 @@
-//! The commands: each queries nodes and prints a view.
+//! Dispatches the parsed command line to its command. A command usually queries nodes, and prints a
+//! *view*: a value of the module `view` that can be shown as text or as JSON.
 
 mod admin_command;
 mod attempt;

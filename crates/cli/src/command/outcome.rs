@@ -79,6 +79,7 @@ impl<'a> Leave<'a> {
     }
 }
 
+/// A removal is finished once the node is out of the ring, and no change is open.
 pub(super) async fn of_removal(admin: &Admin, node: &str) -> Result<Outcome> {
     let ring = admin.ring(None).await?;
     Ok(Outcome::finished_if(
@@ -125,6 +126,7 @@ async fn is_placed(admin: &Admin, member: Member) -> Result<bool> {
     Ok(with.fingerprint == without.fingerprint)
 }
 
+/// Returns the outcome of a change of N. It is cancelled if the setting has another value by now.
 pub(super) async fn of_replicas(admin: &Admin, asked: u32) -> Result<Outcome> {
     let ring = admin.ring(None).await?;
     if ring.replicas == asked {
@@ -167,6 +169,7 @@ pub(super) async fn of_cancel(
     ))
 }
 
+/// Returns whether a node is in the current ring.
 fn owns(ring: &RingResponse, node: &str) -> bool {
     ring.shares.iter().any(|share| share.node == node)
 }

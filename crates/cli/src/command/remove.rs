@@ -1,4 +1,5 @@
-//! Removes a dead node, or all nodes of a lost zone. Neither can be taken back.
+//! `dynamokv remove`: removes a dead node, or all nodes of a lost zone. Neither can be taken back.
+//! The preview, the confirmation and the wait are those of `change`.
 
 use std::collections::BTreeSet;
 
@@ -144,7 +145,8 @@ async fn nodes_of_zone(admin: &Admin, mut request: RemoveZoneRequest) -> Result<
     Ok(answer?.nodes)
 }
 
-/// As [`Plan::confirm`]. A loss is told before the removal, also with `--yes`.
+/// As [`Plan::confirm`]. With `--without-majority`, the preview is shown even with `--yes`, so that
+/// the operator learns of a loss before the removal.
 async fn confirm(
     plan: &Plan<'_>,
     request: PreviewChangeRequest,

@@ -1,4 +1,5 @@
-//! Creates the secret of a cluster, and prints the certificate of its authority.
+//! The `dynamokv secret` commands: create the shared secret of a cluster, and print the certificate
+//! of the authority that is derived from it.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -38,7 +39,8 @@ fn create(file: Option<&Path>, screen: &Screen) -> Result<()> {
     Ok(())
 }
 
-/// Never replaces a file, which may be the only copy of a secret in use.
+/// Writes a file that only its owner can read. It never replaces one, which may be the only copy of
+/// a secret in use.
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);

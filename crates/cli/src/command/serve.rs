@@ -1,4 +1,5 @@
-//! Commands that run a node or a gateway in this process.
+//! Commands that run a node or a gateway in this process: `dynamokv serve`, `gateway`, `join` and
+//! `replace`. The last two first show what the new node would change, and ask for confirmation.
 
 use std::io::ErrorKind;
 use std::num::NonZeroU32;
@@ -83,6 +84,8 @@ pub(super) async fn replace(args: &ReplaceArgs, screen: &Screen) -> Result<()> {
     }
 }
 
+/// Previews the change, asks, and runs the node. `order` names the change in the output, and `dead`
+/// the member to replace.
 async fn confirm_and_run(
     order: &'static str,
     mut config: NodeConfig,
@@ -95,6 +98,7 @@ async fn confirm_and_run(
             "a new node joins through a member: name one with --seed".to_owned(),
         ));
     }
+    // The node must join the cluster of its seeds, and never found one.
     config.bootstrap = false;
     config.expect = 0;
 
@@ -173,6 +177,7 @@ fn planned(config: &NodeConfig, dead: Option<&Member>) -> PlannedNode {
     }
 }
 
+/// Completes and checks the settings of a node. Returns warnings about those without effect.
 fn adapt(loaded: &mut Loaded<NodeConfig>) -> Result<Vec<String>> {
     NodeConfig::derive_defaults(loaded).map_err(|error| Error::Usage(error.to_string()))?;
     refuse_open_ports(&loaded.settings.security(), Role::Node)?;
@@ -184,7 +189,8 @@ fn check_gateway(loaded: &mut Loaded<GatewayConfig>) -> Result<Vec<String>> {
     Ok(Vec::new())
 }
 
-/// The start checks this too, but `--print-config` must not pass what the start would refuse.
+/// Fails if a port that other machines can reach has no TLS, unless the settings allow that. The
+/// start checks this too, but `--print-config` must not pass what the start would refuse.
 fn refuse_open_ports(security: &SecuritySettings, role: Role) -> Result<()> {
     let checked = security.refuse_open_ports(role);
     checked.map_err(|(key, reason)| Error::Usage(format!("`{key}` {reason}")))

@@ -1,4 +1,5 @@
-//! Shell completions and manual pages.
+//! `dynamokv completions` and `dynamokv man`: generate shell completions and manual pages from the
+//! definition of the command line.
 
 use std::path::Path;
 

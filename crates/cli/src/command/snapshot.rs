@@ -1,4 +1,4 @@
-//! Has nodes write snapshots.
+//! `dynamokv snapshot`: asks one or several nodes to write a snapshot of their data directory.
 
 use std::fmt::Write as _;
 
@@ -98,6 +98,7 @@ struct Snapshot {
 
 #[derive(Debug, Serialize)]
 struct Snapshots {
+    /// The first snapshot, whose fields JSON repeats at the top level.
     #[serde(flatten)]
     first: Snapshot,
     snapshots: Vec<Snapshot>,

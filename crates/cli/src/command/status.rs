@@ -1,4 +1,5 @@
-//! Shows the health of nodes, and checks it for scripts.
+//! `dynamokv status`: shows the health of one node or of all. With `--check`, the exit code tells a
+//! script whether they are healthy.
 
 use dynamokv_console::diagnosis::ring_of;
 use dynamokv_rpc::pb::TopologyRequest;

@@ -1,4 +1,4 @@
-//! Creates, lists and revokes tokens.
+//! The `dynamokv token` commands, which create, list and revoke access tokens.
 
 use dynamokv_rpc::pb::{CreateTokenRequest, TokenInfo, TokensRequest, TokensResponse};
 use serde::Serialize;
@@ -74,13 +74,15 @@ async fn list(connect: &Connect, screen: &Screen) -> Result<()> {
 
 async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
     let admin = args.connect.admin().await?;
-    // Only this response names the members that lack it.
+    // A revocation is a change of a setting, whose response names the members that lack it.
     let revoke_in_catalog = async |id| {
         let name = format!("token/{id}");
         let value = Some("revoked".to_owned());
         admin_command::change_setting(&admin, name, value, RETRY).await
     };
 
+    // The argument is an id if it has exactly that form, and a token has it. Otherwise it is a
+    // name.
     let id = u64::from_str_radix(&args.revoked, 16)
         .ok()
         .filter(|id| format!("{id:016x}") == args.revoked);
@@ -97,14 +99,16 @@ async fn revoke(args: &RevokeTokenArgs, screen: &Screen) -> Result<()> {
         if named.iter().any(|token| !token.revoked) {
             named.retain(|token| !token.revoked);
         } else {
-            // An earlier revocation may have ended as unknown.
+            // An earlier revocation may have ended with an unknown outcome, so all are repeated.
+            // The first token is revoked below.
             for token in named.drain(named.len().min(1)..) {
                 revoke_in_catalog(token.id).await?;
             }
         }
     }
     if named.is_empty() && id.is_some() {
-        // The node may only lack it, and then asks the others. It calls an unknown id invalid.
+        // This node may just not know the token yet, and then asks the others. It calls an id
+        // invalid that none of them knows.
         match revoke_in_catalog(args.revoked.clone()).await {
             Ok(_) | Err(Error::Usage(_)) => named.extend(by_id().await),
             Err(error) => return Err(error),
@@ -162,7 +166,7 @@ async fn page(admin: &Admin, request: TokensRequest) -> Result<TokensResponse> {
     admin.query(request, call).await
 }
 
-/// Fits into a message with the longest roles.
+/// Tokens in a page. So many fit into a message even with the longest roles.
 const PAGE_TOKENS: u32 = 3_000;
 const RETRY: &str =
     "retry the command until it succeeds; `dynamokv token list` shows only what this node has";

@@ -1,4 +1,8 @@
-//! Shows data transfers, once or until the change is finished.
+//! `dynamokv transfers`: shows the data that moves between nodes in a membership change, once or
+//! until the change is finished. The `--wait` of membership commands uses `follow` too.
+//!
+//! A *request* is what an operator has asked for, such as a leave. The cluster carries it out in a
+//! *change* of the ring, which is *open* while it runs.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -78,6 +82,8 @@ async fn observe(
     bars.show(&transfers);
 
     let ring = admin.ring(None).await?;
+    // Transfers can outlast their change. While another change is open, they may be part of that
+    // one, and are not awaited.
     let has_late_transfers = transfers.running() && ring.open.is_none();
     let outcome = match look(admin).await? {
         Outcome::Finished if has_late_transfers => Outcome::Pending,

@@ -1,4 +1,5 @@
-//! Prints the state of a key, and again after each change.
+//! `dynamokv watch`: prints the state of a key, and again after each change. The state can be its
+//! values, a range of its items, or its counter, set or map.
 
 use std::sync::Once;
 use std::time::Duration;
@@ -166,7 +167,8 @@ impl Run<'_> {
     }
 }
 
-/// Waits for the next state. An outage would otherwise look like a key that does not change.
+/// Waits for the next state, and warns of outages meanwhile. An outage would otherwise look like a
+/// key that does not change.
 async fn next_telling_outages<S>(watch: &mut Watch<S>) -> Option<dynamokv_client::Result<S>> {
     let mut has_warned = false;
     let mut was_behind = false;

@@ -1,4 +1,7 @@
-//! Deletes all data of a key, and tells what the delete of its value leaves.
+//! `dynamokv delete --all`: deletes all data of a key.
+//!
+//! Beside its value, a key can have items, or a counter, set or map. A plain delete leaves these
+//! *remains*, and this file also words the advice about them.
 
 use dynamokv_api::command;
 use dynamokv_client::{Client, DataType};

@@ -1,4 +1,5 @@
-//! A connection to a Redis: sends pipelines, and reads their replies in bounded time and memory.
+//! A connection to the Redis server that an import reads. It sends pipelines, and reads their
+//! replies in bounded time and memory.
 
 use std::io;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ impl Connection {
         };
         let info = Info::parse(&String::from_utf8_lossy(&text));
         if info.is_cluster && info.is_replica {
+            // A replica in a Redis Cluster otherwise redirects reads to its primary.
             connection.ask(&["READONLY"]).await?;
         }
 
@@ -194,6 +196,7 @@ impl Connection {
     ) -> io::Result<Reply> {
         *bytes_left = bytes_left.saturating_sub(length);
         while self.input.len() < length {
+            // A string beyond the limit is read and dropped, so that later replies stay in step.
             if *bytes_left == 0 {
                 length -= self.input.len();
                 self.input.clear();

@@ -1,4 +1,5 @@
-//! What a Redis says of itself in the reply to `INFO`.
+//! Parses the reply of a Redis server to `INFO`, for what an import must know: its databases, and
+//! whether it has all keys.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Reads the values of keys, each with its TTL and as it was at one moment.
+//! Reads the values of keys from a Redis server for an import, each with its TTL and as it was at
+//! one moment.
 //!
 //! Types and sizes come first. Small values are then read whole, many in one pipeline. A large one
 //! is read in pages, so that Redis serves its other clients meanwhile.
@@ -57,12 +58,16 @@ impl Measured {
     }
 }
 
+/// Reads one batch of keys. Each goes from `unmeasured` to `small` or `large`, and then to
+/// `outcomes`.
 pub(crate) struct Reader<'a> {
     connection: &'a mut Connection,
     value_bytes_max: usize,
     has_field_ttls: bool,
-    /// Whether the values are for a keyspace that keeps siblings.
+    /// Whether the values are for a keyspace that keeps siblings, which stores sets and hashes
+    /// element by element.
     as_elements: bool,
+    /// How often `unmeasured` has been worked through.
     attempts: u32,
     /// A key returns here if it changes during its read.
     unmeasured: Vec<Bytes>,
@@ -207,6 +212,7 @@ impl<'a> Reader<'a> {
             .exchange(commands, self.reply_bytes_max())
             .await?;
 
+        // Each key has five replies: to `WATCH`, the read, `PTTL`, `MULTI` and `EXEC`.
         for (measured, replies) in group.into_iter().zip(replies.as_chunks::<5>().0) {
             let [_, value, ..] = replies;
             let value = watched_ttl(replies).and_then(|ttl| {
@@ -350,12 +356,15 @@ fn watched_ttl(replies: &[Reply]) -> Result<Reply, Reply> {
     if let Some(error) = replies.iter().find(|it| matches!(it, Reply::Error(_))) {
         return Err(error.clone());
     }
+    // `EXEC` returns an array only if the watched key has not changed.
     match replies {
         [.., ttl, _, Reply::Array(_)] => Ok(ttl.clone()),
         _ => Err(CHANGED),
     }
 }
 
+/// Returns whether an error shows that the key has changed during its read, perhaps to another
+/// type.
 fn has_changed(error: &Reply) -> bool {
     *error == CHANGED || matches!(error, Reply::Error(text) if text.starts_with(b"WRONGTYPE"))
 }

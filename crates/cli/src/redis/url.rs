@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 
 const DEFAULT_PORT: u16 = 6379;
 
-/// It is printed without user and password, and no error quotes a part of it.
+/// A parsed URL. It is printed without user and password, and no error quotes a part of it.
 #[derive(Clone)]
 pub(crate) struct Url {
     pub(super) has_tls: bool,

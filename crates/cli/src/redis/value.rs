@@ -1,4 +1,9 @@
-//! The five types: the commands that read each from Redis, and those that build it as it is stored.
+//! The commands that read each of the five types of Redis in an import, and the conversion of their
+//! replies to the form that a keyspace stores.
+//!
+//! A value is built by running the commands that a client would send (`SET`, `HSET`, ...) on an
+//! empty key of `dynamokv_redis_core`. For a keyspace that keeps siblings, sets and hashes are
+//! instead collected as the elements of a set or map.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -123,7 +128,8 @@ impl Builder {
                 "HSET"
             }
             Kind::SortedSet => {
-                // A reply has the score after its member, the command before it.
+                // A reply has the score after its member, and `ZADD` before it. Reversing swaps
+                // each pair, and the order of the pairs does not matter.
                 strings.reverse();
                 "ZADD"
             }
@@ -160,6 +166,7 @@ impl Builder {
     /// Returns the value, given the reply to a `PTTL` that was sent at `read_at`; `None` if the key
     /// is gone.
     pub(super) fn finish(self, ttl: Reply, read_at: Instant) -> Result<Option<Value>, Reply> {
+        // `PTTL` returns -2 for a missing key, and -1 for one without a TTL.
         let ttl = match ttl {
             Reply::Integer(-2) => return Ok(None),
             Reply::Integer(ms) => u64::try_from(ms).ok().map(Duration::from_millis),

@@ -160,6 +160,7 @@ impl View for ShownEvents {
             let by = event.by.as_ref().map(|by| format!(", by {by}"));
             let what = event.text.replace(char::is_control, " ") + &by.unwrap_or_default();
             let tone = Tone::warn_if(["down", "problem"].contains(&event.kind.as_str()));
+            // Nodes and JSON call an admin command an `order`.
             let kind = match event.kind.as_str() {
                 "order" => "admin",
                 kind => kind,

@@ -1,4 +1,5 @@
-//! Backups, and what import and export have done.
+//! The output of `dynamokv backup create`, `verify`, `list` and `prune`, and of `dynamokv import`
+//! and `export`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -16,6 +17,7 @@ pub(crate) struct ShownBackup {
     pub(super) name: String,
     /// `full`, `differential`, `unfinished` or `unreadable`.
     kind: &'static str,
+    /// The full backup from which a differential one differs.
     base: Option<String>,
     cluster: String,
     cluster_id: String,
@@ -28,13 +30,15 @@ pub(crate) struct ShownBackup {
     stored_bytes: u64,
     /// Number of tokens; `None` if they were not asked for.
     tokens: Option<usize>,
-    /// Number of valid tokens that it lacks for that reason.
+    /// Number of valid access tokens that it lacks, because they were not asked for.
     tokens_left_out: u64,
+    /// The members that did not answer for a part of it.
     absent: BTreeSet<String>,
     /// Whether it is finished, and has all that the cluster had.
     complete: bool,
     /// The partitions of which too few replicas have answered.
     gaps: Gaps,
+    /// Number of keys that it lacks, since their only copies were damaged.
     lost: u64,
     /// The keyspaces that were dropped or cleared while it was made.
     emptied: BTreeSet<String>,
@@ -210,6 +214,7 @@ impl View for BackupList {
             });
 
             let mut remarks = backup.remarks();
+            // The problem of an unfinished backup only repeats its kind.
             remarks.retain(|remark| {
                 backup.kind != "unfinished" || Some(remark) != backup.problem.as_ref()
             });
@@ -263,7 +268,7 @@ impl View for Pruned {
     }
 }
 
-/// What has become of records.
+/// The number of imported records with each outcome.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(crate) struct Tally {
     written: u64,

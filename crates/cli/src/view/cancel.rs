@@ -1,4 +1,5 @@
-//! The preview and the result of a cancellation.
+//! The output of `dynamokv cancel`: the membership requests that are withdrawn, or would be. The
+//! *open* change is the change of the ring that is in progress.
 
 use std::fmt::Write as _;
 
@@ -18,7 +19,7 @@ pub(crate) struct Cancelled {
     /// Why the open change is not aborted.
     going_on: Option<String>,
     warnings: Vec<String>,
-    /// `false` after a dry run.
+    /// Whether the command was sent; `false` after a dry run.
     pub(crate) ordered: bool,
     /// Whether the running nodes have taken the change back; only known with `--wait`.
     pub(crate) finished: bool,

@@ -1,4 +1,5 @@
-//! The preview and the result of a membership change.
+//! The output of commands that change the members or N, such as `dynamokv leave`: the preview of
+//! the data that would move, and the result.
 
 use std::fmt::Write as _;
 
@@ -14,12 +15,15 @@ use crate::output::{Ink, Tone, View, lines};
 #[derive(Debug, Serialize)]
 pub(crate) struct Preview {
     fingerprint: String,
+    /// Copies of partitions that would move to new replicas.
     moves: u32,
+    /// The least number of moves for an equally balanced ring.
     moves_least: u32,
     bytes: u64,
     keys: u64,
     /// The greatest share of a node divided by its fair share; 1.0 is perfect.
     excess: f64,
+    /// Partitions that would have fewer than N copies.
     partitions_short: u32,
     nodes: Vec<Share>,
     crowded_zones: Vec<Crowded>,
@@ -38,6 +42,7 @@ struct Share {
     bytes_in: u64,
 }
 
+/// A zone that would have more than one copy of some partitions.
 #[derive(Debug, Serialize)]
 struct Crowded {
     zone: String,
@@ -128,6 +133,7 @@ impl View for Preview {
 /// A change that was made, or would be.
 #[derive(Debug, Serialize)]
 pub(crate) struct Ordered {
+    /// The name of the admin command, such as `leave`.
     pub(crate) order: &'static str,
     pub(crate) node: String,
     pub(crate) name: String,
@@ -151,7 +157,8 @@ impl Ordered {
     /// The `order` of `dynamokv set-place` in JSON.
     pub(crate) const SET_PLACE: &str = "new place";
 
-    /// That of `dynamokv remove --lost-zone`. `name` is then the zone, and `node` its ids.
+    /// The `order` of `dynamokv remove --lost-zone`. `name` is then the zone, and `node` has the
+    /// ids of its nodes.
     pub(crate) const REMOVE_ZONE: &str = "zone removal";
 
     /// Returns the subject of the admin command, as text.

@@ -1,4 +1,7 @@
-//! Results of the commands for counters, sets and maps.
+//! The output of `dynamokv counter`, `set` and `map`.
+//!
+//! A field of a map has two *halves*, a number and a value. It normally uses one, but concurrent
+//! writes can leave both.
 
 use dynamokv_client::Element;
 use serde::Serialize;

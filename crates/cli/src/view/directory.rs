@@ -1,4 +1,5 @@
-//! Results of commands on data directories.
+//! The output of `dynamokv restore`, `rejoin` and `verify`, which work on data directories and
+//! snapshots.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -78,13 +79,14 @@ pub(crate) struct Verified {
     lost_entries: usize,
     /// The files that have lost unknown keys, and the first lost entries.
     lost: Vec<Lost>,
+    /// Whether writes are lost whose keys are not known, so that any key may be outdated.
     keys_unknown: bool,
     pub(crate) loss_accepted: bool,
 }
 
 /// Greatest length of [`Verified::lost`].
 const LOST_LISTED_MAX: usize = 1_000;
-/// So many of them may be node metadata, whose names tell a user little.
+/// Limit of the listed losses that are node metadata, whose names tell a user little.
 const META_LISTED_MAX: usize = 3;
 
 /// What a file has lost: the value of an entry, or unknown keys.

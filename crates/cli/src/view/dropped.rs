@@ -18,7 +18,7 @@ pub(crate) struct DroppedKeyspace {
     estimated: bool,
     /// Whether the drop was requested; `false` after a dry run.
     pub(crate) ordered: bool,
-    /// Whether the name is free again. Without the catalog, that is only known with `--wait`.
+    /// Whether the cluster has confirmed the command.
     pub(crate) finished: bool,
     #[serde(skip)]
     pub(crate) deletion: Deletion,

@@ -15,10 +15,13 @@ pub(crate) struct Exchanges {
     unreachable: Vec<Unreachable>,
 }
 
+/// The anti-entropy of one node. Of two replicas, only the one that leads their comparison reports
+/// it.
 #[derive(Debug, Serialize)]
 struct Compared {
     node: String,
     name: String,
+    /// The buckets of the node's Merkle trees that are up to date.
     buckets_counted: u32,
     buckets: u32,
     keys: u64,
@@ -28,7 +31,7 @@ struct Compared {
     bytes_pulled: u64,
     objects_pushed: u64,
     bytes_pushed: u64,
-    /// By the other replica; its partitions are summed up.
+    /// One entry for each other replica, summed over the partitions.
     peers: Vec<Peer>,
 }
 
@@ -37,7 +40,7 @@ struct Peer {
     node: String,
     name: String,
     partitions: u32,
-    /// Not compared yet.
+    /// Partitions that have not been compared yet.
     partitions_new: u32,
     partitions_differing: u32,
     /// Longest time since a partition was compared.

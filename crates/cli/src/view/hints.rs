@@ -20,11 +20,14 @@ struct HintHolder {
     targets: Vec<Target>,
 }
 
+/// The hints that one node has for one replica.
 #[derive(Debug, Serialize)]
 struct Target {
     node: String,
     name: String,
     objects: u64,
+    /// Ranges of the ring that are noted as a whole, because there were more than `hints-max`
+    /// hints.
     dirty_ranges: u32,
     oldest_ms: Option<u64>,
     delivered: u64,

@@ -1,4 +1,5 @@
-//! The result of `import --dry-run`.
+//! The output of `dynamokv import --dry-run`: the first records, and how many rows would be
+//! imported or rejected.
 
 use dynamokv_rpc::pb::Record;
 use serde::Serialize;

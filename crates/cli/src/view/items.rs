@@ -1,4 +1,5 @@
-//! Items of a key.
+//! The output of `dynamokv range`, which lists the items of a key, and of `dynamokv delete
+//! --items`.
 
 use std::fmt::Write as _;
 

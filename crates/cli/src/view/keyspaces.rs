@@ -20,7 +20,7 @@ pub(crate) struct Keyspaces {
     has_sizes: bool,
 }
 
-/// A setting that is `None` is the default of the nodes.
+/// One keyspace. A setting that is `None` has the default of the nodes.
 #[derive(Debug, Default, Serialize)]
 struct Keyspace {
     name: String,
@@ -64,7 +64,8 @@ struct Keyspace {
 }
 
 impl Keyspaces {
-    /// Unreadable settings, of a later release, are left out.
+    /// Takes the keyspaces from the cluster settings. One whose settings are of a later release,
+    /// and cannot be parsed, is left out.
     pub(crate) fn new(answer: SettingsResponse, members: &[Member]) -> Self {
         let listed = answer.settings.iter().map(|of| (&*of.name, &*of.value));
         let listed = BTreeMap::from_iter(listed);

@@ -1,4 +1,5 @@
-//! Results that only linearizable keys have.
+//! The output of `dynamokv increment`, and of `dynamokv settle`, which finds out for good whether a
+//! write to a linearizable key was applied.
 
 use dynamokv_client::Written;
 use serde::Serialize;

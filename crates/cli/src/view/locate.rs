@@ -1,4 +1,6 @@
 //! The output of `dynamokv locate`: the replicas of a key, and each node's copy.
+//!
+//! An *owner* is a replica, and a *next owner* is one after the membership change in progress.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -54,12 +56,14 @@ enum Role {
     Other,
 }
 
+/// One node's copy of the key.
 #[derive(Debug, Serialize)]
 pub(crate) struct Held {
     /// Equal on nodes with equal copies; `None` if the node does not have the key.
     state_hash: Option<String>,
     clock: String,
     siblings: u32,
+    /// Whether the copy is a hint for another node.
     held_for_another: bool,
     values: Vec<Version>,
 }
@@ -73,6 +77,7 @@ struct Version {
 
 /// The nodes whose copies are shown.
 pub(crate) struct Copies {
+    /// The id of each node, its role, and its position among the nodes with that role.
     roles: Vec<(String, Role, usize)>,
 }
 
@@ -225,6 +230,7 @@ impl From<ReadLocalResponse> for Held {
     }
 }
 
+/// Returns whether all replicas have answered, and have equal copies.
 fn agreed(copies: &[Copy]) -> bool {
     let owners = copies.iter().filter(|copy| copy.role == Role::Owner);
     let hashes = owners.map(|copy| copy.copy.as_ref().map(|copy| copy.state_hash.as_deref()));

@@ -27,6 +27,7 @@ struct Member {
     live: bool,
     in_ring: bool,
     in_next_ring: bool,
+    /// How often the node was started.
     generation: u64,
     heartbeat: u64,
     details: BTreeMap<String, String>,
@@ -76,6 +77,7 @@ impl View for Members {
                 (_, false) => ("down", Tone::Bad),
             };
             let (status, tone) = match (member.status, member.live) {
+                // `up` is a state of membership, and would mislead for a node that is down.
                 ("up", false) => (live, live_mood),
                 (status, _) => (status, member.tone),
             };

@@ -1,4 +1,6 @@
-//! Views: format the responses of nodes. All functions are pure.
+//! The results of commands. Each is a *view*: a value that prints as text for people
+//! (`output::View`), and whose serialization is the documented JSON. Views call no nodes. This file
+//! has their shared helpers.
 
 mod activity;
 mod backup;

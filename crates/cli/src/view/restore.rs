@@ -78,7 +78,8 @@ impl Restoration {
         }
     }
 
-    /// The restore is complete only if it has left the leases as the operator wants them.
+    /// Adds the outcome. `are_leases_decided` is false if keys with a lease were skipped without
+    /// the operator's choice, which makes the restore incomplete.
     pub(crate) fn set_outcome<E>(&mut self, outcome: &Outcome<E>, are_leases_decided: bool) {
         let account = outcome.account;
         self.records = Some(RestoredRecords {

@@ -1,5 +1,7 @@
 //! The output of `dynamokv ring`: how partitions are spread over nodes and zones, and the
 //! membership change in progress.
+//!
+//! That change is called *open*. *Pending* requests wait for a later one.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -40,6 +42,7 @@ struct Share {
     weight: u32,
     live: bool,
     partitions: u32,
+    /// Partitions of which it is the first replica.
     first: u32,
     share: f64,
     /// The share that corresponds to its weight.
@@ -59,10 +62,12 @@ struct Open {
     number: u64,
     proposer: String,
     stage: String,
+    /// What the node does before it enters the next stage; empty after the last one.
     duty: String,
     joining: Vec<String>,
     leaving: Vec<String>,
     removing: Vec<String>,
+    /// Members that change their weight or zone.
     altered: Vec<String>,
     blocked_by: Vec<String>,
     partitions_gained: u32,
@@ -72,6 +77,7 @@ struct Open {
 #[derive(Debug, Serialize)]
 struct Pending {
     node: String,
+    /// The requested change, such as `join` or `leave`.
     wish: String,
     waits_for: String,
 }

@@ -1,4 +1,7 @@
 //! The output of `dynamokv settings`: the settings of the whole cluster.
+//!
+//! A *switch* is a setting that turns a feature on after an upgrade. The table shows a switch only
+//! while it is off.
 
 use std::fmt::Write as _;
 
@@ -85,7 +88,8 @@ impl View for ClusterSettings {
 
         let mut text = lines(table);
         for setting in &self.settings {
-            // A dropped keyspace waits for them, and `dynamokv keyspace list` shows that.
+            // For a keyspace, `unaware` has the members that its drop or creation waits for.
+            // `dynamokv keyspace list` shows those.
             if !setting.unaware.is_empty() && KeyspaceSettings::keyspace_of(&setting.name).is_none()
             {
                 let name = &setting.name;

@@ -1,4 +1,7 @@
-//! What the loss of each zone would cost: a part of `dynamokv ring` and of previews.
+//! Shows what the loss of each zone would cost. It is a part of the output of `dynamokv ring`, and
+//! of the preview of a membership change.
+//!
+//! A *rule* is a combination of quorums that keyspaces use, such as `R=2 W=2` or `linearizable`.
 
 use std::fmt::Write as _;
 

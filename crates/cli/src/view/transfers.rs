@@ -33,6 +33,7 @@ pub(crate) struct Transfer {
     streams: Vec<Stream>,
 }
 
+/// The transfer of one partition from one source.
 #[derive(Debug, Serialize)]
 struct Stream {
     partition: u32,

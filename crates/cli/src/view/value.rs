@@ -1,4 +1,4 @@
-//! Results of reads and writes.
+//! The output of `dynamokv get`, `put`, `touch`, `delete` and `keys`.
 
 use std::fmt::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -35,6 +35,7 @@ pub(crate) struct Read {
     names: NodeNames,
 }
 
+/// One value of a key or an item.
 #[derive(Debug, Serialize)]
 pub(super) struct Shown {
     pub(super) value: Content,
@@ -206,7 +207,7 @@ impl ListedKey {
         }
     }
 
-    /// The types come first, since a key may have spaces.
+    /// Returns the line of the listing. The types come first, since a key may have spaces.
     pub(crate) fn line(&self) -> String {
         let key = self.key.as_key();
         match self.types.is_empty() {

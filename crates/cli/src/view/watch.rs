@@ -1,4 +1,4 @@
-//! The states that a watch prints.
+//! The output of `dynamokv watch`: one state of the watched key after each change.
 
 use serde::Serialize;
 

@@ -1,4 +1,6 @@
 //! The output of `dynamokv workers`: the progress and errors of background workers.
+//!
+//! A worker, such as hint delivery, repeats its task in *rounds*.
 
 use dynamokv_rpc::operator::worker_title;
 use dynamokv_rpc::pb::{Member, WorkerStatus};

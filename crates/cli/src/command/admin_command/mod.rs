@@ -11,7 +11,7 @@ use crate::node::{Admin, Client};
 use crate::output::note;
 use crate::view::names_of;
 
-/// Interval at which an admin command without an answer is looked at.
+/// Interval at which the node is asked which members a running admin command waits for.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 
 /// Changes settings. `hint` says how to find out whether an unconfirmed change has taken effect.
@@ -68,7 +68,7 @@ pub(super) async fn watched<A>(admin: &Admin, command: impl Future<Output = A>) 
     }
 }
 
-/// Names the members that lack a confirmed admin command.
+/// Warns of the members that have not applied an admin command yet, although it is confirmed.
 pub(super) async fn tell_lacking(admin: &Admin, lacking: &[String]) {
     if !lacking.is_empty() {
         let names = names(admin, lacking).await;

@@ -36,6 +36,7 @@ pub(crate) async fn confirm(
     answer.map_err(|error| error.with_hint("to change the settings anyway, add --yes"))
 }
 
+/// Asks the node to search the cluster for data that the changes would strand.
 async fn find(admin: &Admin, changes: &[SettingChange]) -> Result<FindStrandedResponse> {
     let (wait_ms, extended) = admin.for_admin_command();
     let mut request = FindStrandedRequest::default();
@@ -49,7 +50,7 @@ async fn find(admin: &Admin, changes: &[SettingChange]) -> Result<FindStrandedRe
         Ok(Some(Outcome::FindStranded(found))) => Ok(found),
         Ok(_) => Ok(FindStrandedResponse::default()),
         Err(status) => match status.code() {
-            // A refusal is left to the change, which is audited.
+            // The change itself is then refused too, and that refusal gets into the audit log.
             Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => {
                 Ok(FindStrandedResponse::default())
             }

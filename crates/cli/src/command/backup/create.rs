@@ -1,4 +1,5 @@
-//! Makes a backup, or continues one.
+//! `dynamokv backup create`: makes a backup, or continues one. `dynamokv_backup` does the work.
+//! This file converts the arguments, shows the result, and fails if the backup is incomplete.
 
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use crate::error::{Error, Result};
 use crate::output::{Screen, note};
 use crate::view::{Created, ShownBackup};
 
-/// Shards that are read at the same time without a limit of the rate.
+/// Number of shards (parts of the ring) that are read at the same time if there is no rate limit.
 const AT_ONCE: usize = 3;
-/// The metric is not worth a longer wait.
+/// Timeout for reporting the backup to the cluster. That only sets a metric, which is not worth a
+/// longer wait.
 const REPORT_TIME: Duration = Duration::from_secs(5);
 const AGAIN: &str = "run the same command again to resume the backup";
 
@@ -39,7 +41,7 @@ pub(super) async fn create(args: &CreateBackupArgs, screen: &Screen) -> Result<(
     printed(screen.show(&Created(ShownBackup::of(&manifest))))?;
     check_complete(&manifest)?;
 
-    // Only now, so that the other keyspaces have their backup.
+    // A mistyped keyspace is reported only now, so that the other keyspaces have their backup.
     let is_created = |name| manifest.catalog.keyspaces.contains_key(name);
     let usage = manifest.usage();
     let mut empty = usage.iter().filter(|(_, usage)| usage.keys == 0);

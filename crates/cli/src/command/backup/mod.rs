@@ -1,4 +1,8 @@
-//! Backups: `dynamokv_backup` has their rules and files, [`remote`] the calls to the cluster.
+//! The `dynamokv backup` commands. This file has `list`, `verify` and `prune`, and the advice for
+//! the errors of all of them. The crate `dynamokv_backup` has the rules and the files of backups,
+//! and [`remote`] the calls to the cluster.
+//!
+//! A *location* is a directory, or a path in an S3 bucket, with a subdirectory for each backup.
 
 mod create;
 mod remote;
@@ -90,6 +94,7 @@ fn open_location(text: &str) -> Result<Location> {
     Ok(Location::open(text)?.on_wait(|wait| note(&format!("warning: {wait}"))))
 }
 
+/// Opens a location, which may be empty. Fails if it is the directory of a single backup.
 async fn open_above(location: &str) -> Result<Repository> {
     match Repository::open(open_location(location)?).await? {
         (repository, None) => Ok(repository),
@@ -153,6 +158,7 @@ fn random() -> u32 {
     RandomState::new().hash_one(()) as u32
 }
 
+/// Returns the time since which an unfinished backup must have made progress to survive a prune.
 fn active_since_ms() -> Result<u64> {
     Ok(now_ms()?.saturating_sub(ACTIVE_FOR.as_millis() as u64))
 }

@@ -1,5 +1,9 @@
 //! Implements [`Cluster`] for backups and restores: calls go to the nodes over gRPC, and messages
 //! and progress go to the terminal.
+//!
+//! A *claim* marks a keyspace as being restored. The cluster stores it in the keyspace's
+//! *checkpoint*, a text, after the *fence*, a random number of this command. Nodes refuse restored
+//! records with another fence, which stops a restore that another one has replaced.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -23,7 +27,7 @@ pub(super) const RETRY: &str = "run the same command again to resume the restore
 const WITHOUT_TOKENS: &str =
     "start the nodes that are down, or make a backup with --quorum 1 and without --tokens";
 
-/// A node confirms them one by one, within the time of one call.
+/// Access tokens in one call. A node confirms them one by one, within the time of that call.
 const TOKENS_AT_ONCE: usize = 64;
 const REFUSALS_SHOWN: u64 = 20;
 
@@ -68,6 +72,7 @@ impl<'a> Remote<'a> {
         self.progress.take();
     }
 
+    /// Counts the records that the cluster has refused, and names the first ones.
     fn take_refusals(&mut self) {
         for (record, (), reason) in self.loader.loaded.refused.drain(..) {
             self.rejected += 1;
@@ -80,6 +85,7 @@ impl<'a> Remote<'a> {
         }
     }
 
+    /// Returns the checkpoint of a keyspace. With a `text`, it replaces the checkpoint.
     async fn checkpoint(
         &self,
         keyspace: &str,
@@ -109,6 +115,7 @@ async fn cluster_state(nodes: &Nodes) -> Result<pb::ClusterState> {
         .await
 }
 
+/// Returns whether the keyspace of this setting is neither still being created nor dropped.
 fn is_open(setting: &pb::ClusterSetting) -> bool {
     let is_closed = |settings: KeyspaceSettings| settings.pending || settings.dropped.is_some();
     !setting.value.parse().is_ok_and(is_closed)
@@ -187,8 +194,8 @@ impl Cluster for Remote<'_> {
             settings.to_owned()
         };
 
-        // The call can return while the members still search their data. The mere settings can be
-        // retried, and fail if the creation cannot go on.
+        // The call can return while the members still search their data. It is then repeated with
+        // only the settings, which is safe, and fails if the creation cannot go on.
         loop {
             let answer = admin_command::change_setting(
                 &self.nodes.admin().await?,

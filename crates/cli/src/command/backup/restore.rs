@@ -1,4 +1,5 @@
-//! Restores a backup: shows the plan, asks for confirmation, and reports what was written.
+//! `dynamokv backup restore`: shows the plan, asks for confirmation, and reports what was written.
+//! `dynamokv_backup` does the work.
 
 use dynamokv_backup::{Cluster, Mode, Outcome, Restore, RestoreOptions, Target};
 
@@ -45,7 +46,8 @@ pub(super) async fn restore(args: &RestoreBackupArgs, screen: &Screen) -> Result
         })?;
     remote.end_progress();
 
-    // Only leases are kept by an overwrite.
+    // An overwrite keeps only keys with a lease, so `kept` counts those. They make the restore
+    // incomplete, unless the operator has chosen what becomes of leases.
     let account = outcome.account;
     let skipped_leases = match args.overwrite {
         true if args.keep_leases || args.reset_leases => 0,
@@ -107,6 +109,7 @@ fn warn_of_tokens(restore: &Restore, args: &RestoreBackupArgs) {
     }
 }
 
+/// Returns whether the restore of a keyspace can leave siblings beside the values of clients.
 fn merges_values(target: &Target) -> bool {
     let keeps_existing = matches!(target.mode, Mode::Merge | Mode::ContinuedFill);
     keeps_existing && !target.is_linearizable && !target.replaces
@@ -131,7 +134,8 @@ fn options(args: &RestoreBackupArgs, backup: Option<String>) -> RestoreOptions {
     options
 }
 
-/// Tells all that a restore lacks, and fails with what a retry could mend first.
+/// Prints all that a restore lacks, and fails. Of several causes, it returns one that a retry could
+/// mend.
 fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
     if outcome.is_complete() {
         return Ok(());
@@ -164,6 +168,7 @@ fn check_complete(mut outcome: Outcome<Error>) -> Result<()> {
     })
 }
 
+/// Ends unfinished restores without completing them.
 async fn abandon(args: &RestoreBackupArgs, remote: &Remote<'_>, screen: &Screen) -> Result<()> {
     let mut abandoned = remote.describe().await?.restoring;
     if !args.keyspaces.is_empty() {

@@ -1,4 +1,7 @@
 //! Keeps a certificate and its key readable for their service when they are replaced.
+//!
+//! The *access* to a file is its owner, group and mode. A *holder* is the node or client that a
+//! certificate names.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
@@ -27,6 +30,7 @@ impl Access {
             };
             let access = Self { path, old };
 
+            // A trial on a temporary file shows a lack of rights before anything is replaced.
             let trial = tempfile::tempfile_in(directory).map_err(Error::io(directory.display()))?;
             access.give_to(&trial).map_err(|error| {
                 access.not_kept(&error).with_hint(

@@ -1,4 +1,5 @@
-//! The certificates in the directory of an authority, and those that they have replaced.
+//! Lists the certificates in the directory of a certificate authority, for `dynamokv certs list`,
+//! and keeps a copy of each one that a renewal replaces.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -114,6 +115,7 @@ impl Listed {
         };
 
         let name = current.certificate.file_stem();
+        // A copy is named `NAME.SERIAL.crt`.
         let is_same = |old: &&InDirectory| old.certificate.with_extension("").file_stem() == name;
         self.previous
             .iter()

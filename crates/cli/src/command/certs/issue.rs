@@ -18,6 +18,7 @@ use crate::error::{Error, Result};
 use crate::output::{Ink, View, note};
 use crate::security;
 
+/// The hosts that every new certificate of a node or gateway has.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const ADMIN_VALID_FOR: Duration = Duration::from_secs(365 * 24 * 3_600);
 
@@ -118,6 +119,7 @@ fn issue(
     wanted: impl IntoIterator<Item = Result<IssueOptions>>,
 ) -> Result<Certificates> {
     let authority = Authority::open(directory).map_err(no_authority)?;
+    // All are checked before the first is issued, so that a refusal changes no file.
     let mut checked = Vec::new();
     for new in wanted {
         let new = new?;

@@ -1,4 +1,7 @@
-//! Commands for certificates.
+//! The `dynamokv certs` commands. This file has those that call the cluster: `show`, `deny` and
+//! `allow`. The submodules work on the directory of the certificate authority.
+//!
+//! To *deny* a certificate is to revoke it, by a cluster setting with its serial number.
 
 mod access;
 mod directory;
@@ -44,7 +47,7 @@ async fn deny(args: &SerialArgs, denied: bool, screen: &Screen) -> Result<()> {
         warn_of_previous(&admin, &args.directory.path, &serial).await;
     }
 
-    // Whole bytes, as `certs list` prints them.
+    // The number is padded to whole bytes, as `certs list` prints it.
     let serial = format!(
         "{serial:0>digits$}",
         digits = serial.len().next_multiple_of(2)
@@ -155,4 +158,5 @@ impl View for AllInUse {
     }
 }
 
+/// A certificate that expires within this time is highlighted.
 const WARN_BEFORE_S: u64 = 30 * 24 * 3_600;

@@ -1,4 +1,5 @@
-//! Commands on data directories and snapshots that no node uses.
+//! The commands `dynamokv restore`, `rejoin` and `verify`. They work offline, on snapshots and on
+//! data directories that no node uses.
 
 mod owner;
 
@@ -46,6 +47,7 @@ pub(super) fn restore(args: &RestoreArgs, screen: &Screen) -> Result<()> {
     })?;
     owner::hand_over(&args.to, &args.from)?;
 
+    // Damage is reported even if the output is closed.
     let shown = printed(screen.show(&Restored::new(&args.to)));
     check_snapshot(args).and(shown)
 }
@@ -104,8 +106,8 @@ fn change_store<T>(
     changed
 }
 
-/// Fails for a directory of which "it has no store" would mislead: one that is closed to the
-/// caller, or has backups.
+/// Fails with specific advice if the caller may not read a directory, or if it holds backups. The
+/// usual error, that it has no store, would mislead.
 fn check_directory(directory: &Path, backup_command: &str) -> Result<()> {
     let name = directory.display();
     let entries = match directory.read_dir() {

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use crate::error::Result;
 
-/// Gives what root owns of a store to the owner of the directory `model`.
+/// Gives the directory `store` and the files in it, where root owns them, to the owner of the
+/// directory `model`.
 #[cfg(unix)]
 pub(super) fn hand_over(store: &Path, model: &Path) -> Result<()> {
     use std::io::ErrorKind;

@@ -1,4 +1,5 @@
-//! Shows what an import would make of its files. It needs no cluster, and writes no file.
+//! `dynamokv import --dry-run`: shows what an import would make of its files. It writes nothing. If
+//! no node answers, the limits of the keyspace are not checked.
 
 use std::path::Path;
 
@@ -51,6 +52,7 @@ pub(super) async fn show(paths: &[&Path], args: &ImportArgs, screen: &Screen) ->
 
 /// Adds a row to the preview as valid, expired or rejected.
 fn count(preview: &mut ImportPreview, input: &str, row: Row, limits: &Limits, now_ms: u64) {
+    // An expiry of 0 means never.
     let past = 1..=now_ms;
     let has_expired = |value: &RecordValue| value.expires_ms.is_some_and(|ms| past.contains(&ms));
     let has_key_expired = row.key_expires_ms.is_some_and(|ms| past.contains(&ms));

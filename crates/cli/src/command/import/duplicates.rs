@@ -1,4 +1,5 @@
-//! Names the rows that replace an earlier row of the same import.
+//! Warns of the rows of an import that have the key and sort key of an earlier row, and so replace
+//! it.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;

@@ -1,4 +1,7 @@
-//! Writes the rows of files or a pipe into a keyspace.
+//! `dynamokv import FILE`: writes the rows of files or a pipe into a keyspace.
+//!
+//! Rows that are invalid, or that the cluster refuses, are copied to a file of *rejects*, which the
+//! user can correct and import.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,9 +23,10 @@ use crate::error::{Error, Result};
 use crate::output::Screen;
 use crate::view::{Imported, Tally};
 
-/// The loader keeps the text of a row until that is written, but counts only the bytes of its record.
+/// Bytes of row text after which all pending writes are awaited. The loader keeps the text of a row
+/// until that is written, but limits only the bytes of its record.
 const KEPT_TEXT_BYTES_MAX: usize = 64 << 20;
-/// The media types of the collections of Redis that are stored as one value.
+/// The prefix of the media types of Redis collections that are stored as one value.
 const COLLECTIONS: &str = "application/vnd.dynamokv.";
 const UNREADABLE: &str = "Redis clients cannot read this collection in a keyspace that keeps \
     siblings; import it into a linearizable keyspace, or use `dynamokv import redis://HOST -k NAME` \
@@ -42,6 +46,7 @@ pub(super) async fn import(paths: &[&Path], args: &ImportArgs, screen: &Screen) 
         },
     };
 
+    // The files that a file of rejects must not replace.
     let mut in_use = BTreeSet::from_iter(paths.iter().flat_map(|path| path.canonicalize()));
     let mut files = Vec::new();
     let mut rejected = 0;
@@ -128,6 +133,7 @@ impl Import<'_> {
 /// Asks the cluster whether it can serve a kind of row, at the first row of that kind.
 struct Checks<'a> {
     nodes: &'a Nodes,
+    /// Whether the keyspace keeps siblings; `None` until a row makes that matter.
     keeps_siblings: Option<bool>,
 }
 

@@ -1,6 +1,8 @@
-//! Unpacks gzip (RFC 1952), and accepts what `gzip -t` accepts: members, and then only zeros.
+//! Unpacks a gzip file (RFC 1952) for an import. It accepts what `gzip -t` accepts: *members*, the
+//! compressed streams of a file, and then only zeros.
 //!
-//! The checksum of a member follows its data, and damaged data can unpack to well-formed rows.
+//! The whole file is checked before any row is returned. The checksum of a member follows its data,
+//! and damaged data can unpack to well-formed rows.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
@@ -18,7 +20,8 @@ pub(super) fn unpacked(mut file: File) -> io::Result<Box<dyn Read + Send>> {
         return Ok(Box::new(Cursor::new(start).chain(file)));
     }
 
-    // A pipe cannot be read twice. The copy has no name, so nobody else can read it.
+    // A pipe cannot be read twice, so it is copied. The copy has no name, so no other user can read
+    // it.
     if !file.metadata()?.is_file() {
         let mut copy = tempfile::tempfile().map_err(without_space)?;
         io::copy(&mut file, &mut copy).map_err(without_space)?;
@@ -78,6 +81,7 @@ impl<R: Read> Members<R> {
 
 impl<R: Read> Read for Members<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        // An error that is not from the operating system comes from the data.
         self.unpack(out)
             .map_err(|error| match error.raw_os_error() {
                 Some(_) => error,

@@ -1,4 +1,7 @@
-//! Reads a file or a pipe as records, and warns of what may be misread.
+//! Reads one file or pipe of an import as records, and warns of what may be misread.
+//!
+//! A thread parses the rows with `dynamokv_rows`, and sends them in chunks to the task that writes
+//! them.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -20,7 +23,7 @@ use crate::element;
 use crate::error::{Error, Result};
 use crate::output::note;
 
-/// Rows that pass from the thread that reads them at once.
+/// Limit of the rows that the reading thread sends in one message.
 const CHUNK_ROWS: usize = 256;
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -106,7 +109,8 @@ impl Input {
             key_expiry: KeyExpiry::default(),
             messages,
         };
-        // No blocking task: the program must be able to end while a pipe is silent.
+        // A plain thread, since the runtime would wait for a blocking task at its end. The program
+        // must be able to end while a pipe is silent.
         std::thread::spawn(move || read(reader, &sender));
         Ok(input)
     }
@@ -177,7 +181,8 @@ fn open(path: &Path) -> Result<(String, File)> {
         ));
     }
 
-    // The shell may have opened a file, which can be read twice.
+    // Standard input is taken as a `File`. If the shell has opened a file for it, `gzip` can then
+    // read that twice without a copy.
     #[cfg(unix)]
     let input = std::os::fd::AsFd::as_fd(&io::stdin()).try_clone_to_owned();
     #[cfg(windows)]
@@ -230,7 +235,8 @@ fn read(mut reader: Reader<impl Read>, to: &mpsc::Sender<Message>) -> Option<()>
         }
     };
 
-    // Any row of damaged data may be wrong, and padding would give each row another sort key.
+    // These rows are not written. Any row of damaged data may be wrong, and a retry with
+    // `--sort-digits` would give each row another sort key.
     if failure
         .as_ref()
         .is_some_and(|error| is_damage(error) || is_misordered(error))
@@ -264,6 +270,7 @@ fn record_of(
     let values = row.values.into_iter().map(|value| pb::RecordValue {
         value: value.bytes,
         content_type: value.content_type,
+        // In a record, 0 means never, so a real time is at least 1.
         expires_ms: match value.expiry {
             Expiry::Never => Some(0),
             Expiry::At(ms) => Some(ms.max(1)),

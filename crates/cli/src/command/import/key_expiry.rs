@@ -1,4 +1,7 @@
-//! Applies the row that has the expiry of a whole key to the rows of its elements, which follow it.
+//! Applies the expiry of a whole counter, set or map to the rows of its elements in an import.
+//!
+//! An export states that expiry in a row of its own, before the elements. The cluster instead needs
+//! it in the record of each element.
 
 use bytes::Bytes;
 use dynamokv::objects::crdt::element_of;

@@ -1,4 +1,5 @@
-//! The limits of a keyspace, as far as a dry run can check them without a write.
+//! Checks rows against the limits of their keyspace for `dynamokv import --dry-run`, as far as that
+//! is possible without a write.
 
 use std::time::Duration;
 
@@ -12,13 +13,13 @@ use crate::args::ImportArgs;
 use crate::command::keyspace_state::{is_refused, settings_of};
 use crate::error::Result;
 
-/// The default has only the limits that hold in every cluster.
+/// The limits of one keyspace. The default has only those that hold in every cluster.
 #[derive(Default)]
 pub(super) struct Limits {
     settings: KeyspaceSettings,
     /// Whether the keyspace must be created first.
     is_missing: bool,
-    /// That of `--ttl`.
+    /// The value of `--ttl`.
     ttl: Option<Duration>,
 }
 

@@ -1,4 +1,4 @@
-//! Brings data into the cluster, from files or from a running Redis.
+//! `dynamokv import`: brings data into the cluster, from files or from a running Redis.
 
 mod dry_run;
 mod duplicates;
@@ -22,11 +22,11 @@ use crate::bulk::Method;
 use crate::error::{Error, Result};
 use crate::output::Screen;
 
-/// No node takes a row of this size, and its message would fail as a whole.
+/// Limit of a row. No node takes a larger one, and it would make its whole batch fail.
 const ROW_BYTES_MAX: usize = 64 << 20;
-/// Rows or keys that warnings name, of those that are rejected and of those that are repeated.
+/// Number of rejected rows or keys that get a warning of their own, and likewise of duplicates.
 const NAMED_MAX: u64 = 100;
-/// A warning has so much of a key, the file of rejects all of it.
+/// Length to which a warning cuts a key. The file of rejected rows has the whole key.
 const KEY_CHARACTERS_SHOWN: usize = 200;
 
 pub(super) async fn import(args: &ImportArgs, screen: &Screen) -> Result<()> {

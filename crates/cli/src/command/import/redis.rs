@@ -1,4 +1,7 @@
-//! Copies the databases of a running Redis into keyspaces.
+//! `dynamokv import redis://HOST`: copies the databases of a running Redis into keyspaces.
+//!
+//! A *gap* is something that the import lacks beyond single keys, such as a whole database. Single
+//! keys that cannot be imported are listed in a file of *rejects*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -178,6 +181,7 @@ impl Import<'_> {
         loop {
             let (next, keys) = self.connection.scan(cursor).await?;
             if let Some(first) = keys.first() {
+                // The keyspace is examined only at the first key, which `Target::open` needs.
                 let target = match &mut target {
                     Some(target) => target,
                     none => none.insert(Target::open(&self.nodes, keyspace, first).await?),

@@ -1,4 +1,5 @@
-//! The file of the rows or keys that are not imported. The first of them creates it.
+//! Writes the file of *rejects*: the rows or keys that an import could not write. The file is
+//! created only when there is one.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -13,6 +14,7 @@ use crate::command::export::create_private;
 use crate::error::{Error, Result};
 use crate::output::note;
 
+/// The file of rejects of one input. Its `header`, such as that of CSV, precedes the first row.
 pub(super) struct Rejects {
     path: PathBuf,
     header: Bytes,

@@ -2,6 +2,9 @@
 //!
 //! The form of the records depends on the kind of the keyspace, and their expiry on the clock of
 //! the cluster. Both are found out first, if necessary by a *probe*: a write that leaves no value.
+//!
+//! A *program* is a list of Redis commands for one key, or a query about the keyspace, that a node
+//! gets in a put request.
 
 use std::time::{Duration, Instant};
 
@@ -30,6 +33,7 @@ const PROBE_TTL_MS: u64 = 1_000;
 /// About 1,000 years. The Redis port cuts a longer TTL to that too.
 const TTL_MAX: Duration = Duration::from_secs(1_000 * 365 * 24 * 3_600);
 
+/// A keyspace that takes the keys of a Redis database.
 pub(super) struct Target {
     keyspace: String,
     pub(super) value_bytes_max: usize,
@@ -103,6 +107,7 @@ impl Target {
             value_bytes_max: exceeded_limit(refusal).unwrap_or(ROW_BYTES_MAX),
             keeps_siblings: false,
             is_for_strings: false,
+            // The expiry of the probe minus its TTL is the time of the cluster.
             time: Duration::from_millis(end_ms.unsigned_abs().saturating_sub(PROBE_TTL_MS)),
             probed_at: Instant::now(),
         })
@@ -135,7 +140,8 @@ impl Target {
             ..pb::Record::default()
         };
 
-        // With a TTL of the key, that of the keyspace must not end single members.
+        // If the key has a TTL, its elements get the expiry 0, which means never. Otherwise the TTL
+        // of the keyspace could end single members.
         let of_element = value.ttl.or(ttl).map(|_| 0);
         let element = |sort, bytes, content_type| {
             let mut element = record(sort, bytes, content_type, of_element);
@@ -169,6 +175,7 @@ impl Target {
             return records;
         }
 
+        // `Spans` marks the records so that they also remove the key's other elements.
         let mut spans = Spans::default();
         let mut marked = Vec::from_iter(records.into_iter().filter_map(|it| spans.push(it)));
         marked.extend(spans.finish());

@@ -1,4 +1,8 @@
-//! The clients of the playground: a small shop.
+//! Simulates the clients of a small shop, so that the console of `dynamokv playground` has data and
+//! traffic to show.
+//!
+//! The *cart* is a map of counters, whose concurrent changes merge. The *note* is a plain value,
+//! which gets siblings. A *cut* is a network partition that the user has made.
 
 use std::time::Duration;
 
@@ -20,9 +24,9 @@ const EVERY: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const IN_FLIGHT_MAX: usize = 16;
 const PRODUCTS: [&str; 6] = ["tea", "milk", "eggs", "bread", "honey", "rice"];
-/// So many that the hints for them pile up for minutes.
+/// Number of keys in `visitors`. With so many, the hints for a killed node pile up for minutes.
 const VISITORS: usize = 5_000;
-/// A plain value there, which gets siblings.
+/// The key of the note, in the keyspace `default`.
 const NOTE: &str = "note";
 const JSON: &str = "application/json";
 
@@ -87,7 +91,8 @@ async fn add_to_cart(store: &impl Store, product: &'static str) -> Result<(), Fa
     Ok(())
 }
 
-/// Sends 50 requests a second, or fewer on a busy machine, until it is dropped. Tea is in demand.
+/// Sends 50 requests a second, or fewer on a busy machine, until it is dropped. The first product
+/// gets most reads, so that there is a hot key.
 pub(super) async fn run(client: &Client) {
     let mut ticks = interval(EVERY);
     let mut sent = FuturesUnordered::new();

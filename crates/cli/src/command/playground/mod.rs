@@ -1,4 +1,7 @@
-//! A cluster to play with: five nodes in this process, and a console with buttons that break it.
+//! `dynamokv playground`: runs five nodes in this process, and a web console with buttons that kill
+//! nodes and cut the network.
+//!
+//! The *cart* is a sample key, a map of counters, that shows how concurrent writes merge.
 
 mod load;
 mod nodes;
@@ -26,9 +29,11 @@ use crate::output::{note, print_line};
 
 /// The linearizable keyspace of the examples on the front pages of the clients.
 const EXACT: &str = "exact";
-/// A killed node refuses connections at once, so a silent one is only short of CPU time.
+/// Timeout of the playground's own requests. It is long, since a killed node refuses connections at
+/// once, so a silent one is only short of CPU time.
 const WAIT_MS: u32 = 30_000;
-/// A node that a busy machine has paused closes its connections, which fails the calls on them.
+/// Retries of the setup. A node that a busy machine has paused closes its connections, which fails
+/// the calls on them.
 const RETRIES: usize = 10;
 
 pub(super) async fn playground(args: &PageArgs) -> Result<()> {
@@ -38,6 +43,7 @@ pub(super) async fn playground(args: &PageArgs) -> Result<()> {
         .prefix("dynamokv-playground-")
         .tempdir();
     let directory = directory.map_err(Error::io("a temporary directory"))?;
+    // With `--port 0`, the nodes take any free ports too.
     let nodes = Arc::new(Nodes::new(directory.path(), args.port != Some(0)));
     let ended = tokio::select! {
         asked = stop.received() => asked.map_err(failed),
@@ -112,7 +118,7 @@ async fn state(State(nodes): State<Arc<Nodes>>) -> Json<Value> {
     Json(json!({ "nodes": nodes.all() }))
 }
 
-/// Answers with a sentence that tells what to look at.
+/// Performs the action of a button. Answers with a sentence that tells the user what to look at.
 async fn act(
     State(nodes): State<Arc<Nodes>>,
     Path(action): Path<String>,

@@ -1,4 +1,7 @@
-//! Starts, kills and separates the nodes of the playground.
+//! Starts, kills and separates the nodes of `dynamokv playground`, which all run in this process.
+//!
+//! A *cut* is a simulated network partition. The *cart* and the *note* are sample keys (see
+//! `load`). Each action returns a sentence that the console shows to the user.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,6 +24,7 @@ use crate::error::{Error, Result};
 /// A map of counters in the keyspace `default`.
 pub(super) const CART: &str = "cart";
 
+/// Number of nodes at the start.
 const FIRST: usize = 5;
 const NODES_MAX: usize = 12;
 const ZONES: [&str; 3] = ["a", "b", "c"];
@@ -36,7 +40,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(super) struct Nodes {
     directory: PathBuf,
     prefers_usual_ports: bool,
+    /// Each node that was ever added, with `None` while it does not run.
     slots: Mutex<Vec<(Shown, Option<Running>)>>,
+    /// The addresses on the far side of the cut; empty if there is none.
     cut_off: CutOff,
     /// Held while a node starts. True once the playground ends.
     has_ended: tokio::sync::Mutex<bool>,
@@ -105,7 +111,8 @@ impl Nodes {
     pub(super) fn all(&self) -> Vec<Shown> {
         let mut slots = self.slots.lock();
         let show = |(shown, node): &mut (Shown, Option<Running>)| {
-            // It has left or was removed, by an admin command from a terminal.
+            // A node that has ended by itself has left or was removed, by an admin command from a
+            // terminal.
             if let Some(ended) = node.take_if(|node| node.ended().now_or_never().is_some()) {
                 // Only a clean stop makes sure that the others hear of the leave.
                 tokio::spawn(ended.shutdown());
@@ -172,6 +179,7 @@ impl Nodes {
         if others.count() == 0 {
             return Err(failed("the last node must stay running"));
         }
+        // Dropping a node kills it.
         slots[at].1 = None;
         Ok(format!(
             "{name} is killed. The others keep its writes as hints, which pile up."

@@ -1,4 +1,5 @@
-//! Chooses the ports of a node: the usual ones where they are free, so that examples run unchanged.
+//! Chooses the ports of a node of `dynamokv playground`: the usual ones where they are free, so
+//! that examples run unchanged.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -40,7 +41,8 @@ pub(super) fn choose(offset: Option<u16>) -> io::Result<Addresses> {
 }
 
 fn reserve(port: u16) -> io::Result<TcpListener> {
-    // On macOS, a listener on loopback would take the clients of a server on all addresses.
+    // The port is first tried on all addresses. On macOS, a listener on loopback would succeed
+    // beside a server on all addresses, and take its clients.
     let on_all = TcpSocket::new_v4()?;
     on_all.set_reuseaddr(true)?;
     on_all.bind((Ipv4Addr::UNSPECIFIED, port).into())?;

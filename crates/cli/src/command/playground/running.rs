@@ -1,4 +1,7 @@
-//! A node of the playground with its HTTP port, which a node over another network does not open.
+//! A running node of `dynamokv playground`, with an HTTP server.
+//!
+//! The node uses a network that can be cut (a `Plug`). Such a node opens no HTTP port itself, so
+//! this file serves one for it.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Decides whether `dynamokv status --check` passes.
+//!
+//! `serving` needs only ready nodes. `ready` also needs all nodes to see each other, no membership
+//! change, and no problem that weakens quorums. `healthy` allows no problem at all.
 
 use super::{Status, Statuses};
 use crate::args::Check;
