@@ -1,4 +1,7 @@
-//! Batches: several operations, with one message to each node.
+//! Runs several operations at once, with one message to each node.
+//!
+//! Only first attempts share a message. An operation that fails there continues on its own, with
+//! the retries of `call`. A *job* is one operation with its retry state.
 
 use std::collections::BTreeMap;
 
@@ -190,7 +193,7 @@ impl<T: Transport> Client<T> {
         self.outcome(key, completed).await
     }
 
-    /// Fetches the further pages of a large key.
+    /// Converts a reply to its result. For a read of a large key, it fetches the further pages.
     async fn outcome(&self, key: Bytes, completed: Completed) -> Result<Done> {
         match completed.reply {
             Reply::Get(_) => {
@@ -212,7 +215,8 @@ impl<T: Transport> Client<T> {
                 continue;
             }
 
-            // A write keeps the usual owner of its key, to which other nodes might pass it on.
+            // `random` selects the replica. A write keeps the usual replica of its key, to which
+            // other nodes might pass it on.
             if job.prepared.kind == Kind::Read || topology.ring().is_none() {
                 job.started.random = random;
             }
@@ -249,6 +253,7 @@ impl<T: Transport> Client<T> {
         full.into_iter().chain(open.into_values()).collect()
     }
 
+    /// Sends one message. Returns the result of each operation, with its index in the batch.
     async fn ask(
         &self,
         message: Message,
@@ -268,6 +273,7 @@ impl<T: Transport> Client<T> {
         let mut awaited = self.shared.awaiting(Some((node, sent)));
         let answered = CLUSTER.scope(cluster, exchange).await;
         awaited.attempt = None;
+        // A probe then decides whether the slow node is avoided.
         if sent.elapsed() >= SLOW {
             self.shared.suspect(node);
         }

@@ -5,7 +5,7 @@
 /// with few requests can still retry a single failure. Finagle's retry budget works the same way.
 #[derive(Debug, Clone)]
 pub(crate) struct Budget {
-    /// In thousandths of a token.
+    /// All three fields are in thousandths of a token.
     per_request: u64,
     burst: u64,
     tokens: u64,
@@ -41,6 +41,7 @@ impl Budget {
     }
 }
 
+/// One token.
 const WHOLE: u64 = 1_000;
 
 #[cfg(test)]

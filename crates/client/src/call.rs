@@ -3,6 +3,9 @@
 //! An *attempt* sends the request to one node. A *hedge* is a second attempt of a read, sent while
 //! the first one is still unanswered. A *ticket* is the automatic idempotency key of a write. Its
 //! *slot* is reused by a later write once the outcome is known.
+//!
+//! A node refuses an attempt of a write after its *deadline* (see `deadline`). To *settle* a write
+//! is to find out for good whether it was applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -370,6 +373,8 @@ impl<T: Transport> Shared<T> {
         node: NodeId,
         failed: AttemptError,
     ) {
+        // A node that refuses an attempt as too late sends its clock, from which the next attempt
+        // gets a better deadline.
         let is_late = failed.cause == Cause::Said(ErrorKind::NotApplied)
             && failed.failure.reason == Reason::TooLate;
         let clock_ms = failed.failure.clock_ms.filter(|_| is_late);
@@ -423,6 +428,7 @@ impl<T: Transport> Shared<T> {
                 route::next(topology, token, zone, tried, health, started.random)
             };
             let mut next = pick(tried)?;
+            // A quiet node is passed over, but only for one that is as healthy and suits as well.
             if started.wait.is_some() && self.silences.is_quiet(next) {
                 let is_equal = |other: &NodeId| {
                     health(*other) <= health(next)

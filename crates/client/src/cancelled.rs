@@ -1,4 +1,4 @@
-//! Writes whose callers have dropped them.
+//! Keeps a cancelled write, one whose future the caller has dropped, from undoing a later write.
 //!
 //! Such a write may still arrive, but no node begins it after its [deadline](crate::deadline). The
 //! next write of its key waits for that, and so is never undone by it.
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::mutex::Mutex;
 
-/// By the token of a key, until when a cancelled write of it can begin.
+/// The time until which a cancelled write can still begin, by the hash of its key.
 #[derive(Default)]
 pub(crate) struct Cancelled(Mutex<BTreeMap<Token, Instant>>);
 
@@ -59,6 +59,7 @@ impl OpenWrite {
         self.until = self.until.max(Some(until));
     }
 
+    /// Ends the write without counting it as cancelled.
     pub(crate) fn end(mut self) {
         self.until = None;
     }

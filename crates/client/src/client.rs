@@ -1,4 +1,7 @@
-//! The client handle.
+//! `Client`, the entry point of this crate: connecting, and the reads and writes of plain keys.
+//!
+//! A *handle* is a clone of a client with its own keyspace, options or TTL. All handles share the
+//! connections and the topology. Other modules add further methods, and `call` runs each request.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,11 +30,13 @@ use crate::{
 pub struct Client<T = DefaultTransport> {
     pub(crate) shared: Arc<Shared<T>>,
     keyspace: Arc<str>,
-    /// Of a handle for items, whose keys are sort keys.
+    /// The key whose items this handle reads and writes, if it is such a handle. Its own keys are
+    /// then sort keys.
     pub(crate) partition_key: Option<Bytes>,
     pub(crate) options: Options,
     pub(crate) ttl: Option<Duration>,
     pub(crate) keeps_ttl: bool,
+    /// Whether an update may go on if its first read fails.
     pub(crate) allows_unread: bool,
     /// The age of the first attempt, in a handle whose writes are retries.
     pub(crate) retries: Option<Age>,
@@ -196,7 +201,7 @@ impl<T: Transport> Client<T> {
         self.sending_ttl(Duration::ZERO)
     }
 
-    /// To a node, zero means never.
+    /// Returns a handle that sends this TTL unchecked. To a node, zero means never.
     pub(crate) fn sending_ttl(&self, ttl: Duration) -> Self {
         Self {
             ttl: Some(ttl),
@@ -283,6 +288,8 @@ impl<T: Transport> Client<T> {
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<NewValue>) -> Result<Written> {
         let key = key.into();
         let seen = self.seen_for_put(key.clone()).await?.unwrap_or_default();
+        // The context of a linearizable key is a condition on its version, which a plain put must
+        // not have.
         let context = match seen.is_linearizable {
             true => Context::new(),
             false => seen.context,

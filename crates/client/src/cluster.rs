@@ -21,7 +21,7 @@ tokio::task_local! {
     pub(crate) static CLUSTER: u64;
 }
 
-/// The latest change of the cluster.
+/// The last time at which the client has changed from one cluster to another.
 #[derive(Clone, Copy)]
 pub(crate) struct ClusterChange {
     pub(crate) from: u64,
@@ -98,6 +98,7 @@ impl<T: Transport> Shared<T> {
     /// Records that the client has left the cluster `from`, and reports it.
     pub(crate) fn note_cluster_change(&self, from: u64, to: u64) {
         let at = Instant::now();
+        // What the client knew of the former cluster's clock does not hold for the new one.
         self.clock.set(0, at);
 
         let mut state = self.state.lock();

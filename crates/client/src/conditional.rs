@@ -1,4 +1,5 @@
-//! Writes that depend on what the key has: its version in a linearizable keyspace, or a value.
+//! Conditional writes of a `Client`: compare-and-set on the version of a linearizable key, and
+//! `touch`, which renews the TTL of a value if there is one.
 
 use bytes::Bytes;
 use dynamokv_api::versions::context_of_absent;
@@ -114,8 +115,9 @@ impl Prepared {
         }
     }
 
-    /// Returns whether it is a write whose result depends on when it arrives. One that requires the
-    /// version of a value, and a settlement, cannot undo another.
+    /// Returns whether it is a write whose result depends on when it arrives. Two kinds cannot undo
+    /// another write: one that requires the version of a value, and a *settlement*, which only
+    /// decides whether an earlier write was applied.
     pub(crate) fn is_unordered_write(&self) -> bool {
         match &self.request {
             Request::Put(put) => put.if_version.unwrap_or(0) == 0 && put.settle.is_none(),
@@ -135,6 +137,7 @@ impl Prepared {
     }
 }
 
+/// Converts a failed condition on the version to `Error::VersionDiffers`.
 pub(crate) fn refusal(error: Error) -> Error {
     let present = match &error {
         Error::Precondition(details) if details.reason == Reason::VersionDiffers => {

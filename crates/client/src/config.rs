@@ -1,4 +1,7 @@
-//! Settings of a client.
+//! The settings of a client.
+//!
+//! An *attempt* sends a request to one node. A *hedge* is a second attempt of a read, sent while
+//! the first is still unanswered. *Budgets* limit retries and hedges to a share of all requests.
 
 use std::time::Duration;
 

@@ -23,6 +23,7 @@ impl<T: Transport> Counter<T> {
     /// another call could count it twice; [`increment`](crate::Client::increment) can be retried. A
     /// client with a TTL or an idempotency key is refused. Also those of [`get`](Self::get).
     pub async fn add(&self, amount: i64) -> Result<i64> {
+        // A counter is a single element with the empty name.
         self.0.add(Bytes::new(), amount).await
     }
 

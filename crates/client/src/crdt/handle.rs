@@ -1,4 +1,7 @@
-//! What counters, sets and maps share: their calls, in as many requests as they need.
+//! The implementation behind the client's `Counter`, `Set` and `Map`. It sends their calls, and
+//! splits those with many elements into several requests.
+//!
+//! An element has a *name*: the member, the name of the field, or the empty name for a counter.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,8 +26,9 @@ const REQUEST_BYTES: usize = 512 << 10;
 pub(super) struct Handle<T> {
     client: Client<T>,
     key: Bytes,
+    /// `None` for a call that fits a key of any type.
     kind: Option<Kind>,
-    /// Shared with the streams of this handle.
+    /// Whether a read was degraded. The streams and watches of this handle set it too.
     degraded: Arc<AtomicBool>,
 }
 
@@ -260,6 +264,7 @@ fn next_part(names: &mut impl Iterator<Item = Bytes>) -> Option<Vec<Bytes>> {
     (!part.is_empty()).then_some(part)
 }
 
+/// Adds to an error that earlier requests of the call have already changed `count` elements.
 fn after_changes(count: u64, error: Error) -> Error {
     error.after_part(count, "members or fields were changed")
 }
