@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A lower bound of the clock of the cluster: its last reading, plus the monotonic time since.
+/// A lower bound of the clock of the cluster: the last time that a node has reported, plus the
+/// monotonic time since. An estimate that is too low only makes a deadline earlier.
 pub(crate) struct ClusterClock {
     origin: Instant,
     /// The bound at `origin`, in milliseconds since the Unix epoch; 0 before the first reading.
@@ -58,7 +59,7 @@ pub(crate) struct Deadlines {
     follows_a_call: bool,
     /// When the deadline of the latest attempt has passed.
     latest: Option<Instant>,
-    /// When those of all attempts with an unknown outcome have.
+    /// When the deadlines of all attempts with an unknown outcome have passed.
     unknown: Option<Instant>,
 }
 
@@ -95,12 +96,14 @@ impl Deadlines {
         own_ms.min(self.caller_ms.unwrap_or(u64::MAX))
     }
 
-    /// Records that the latest attempt was too late by this clock.
+    /// Records that a node has refused the latest attempt as too late, when its clock read
+    /// `clock_ms`.
     pub(crate) fn note_refusal(&mut self, clock_ms: u64) {
         self.refusal_ms = Some(clock_ms);
     }
 
-    /// Records that the latest attempt may still begin.
+    /// Records that the outcome of the latest attempt is unknown, so that a node may still begin
+    /// it.
     pub(crate) fn note_unknown(&mut self) {
         self.unknown = self.unknown.max(self.latest);
     }
@@ -111,7 +114,8 @@ impl Deadlines {
             .is_some_and(|caller_ms| caller_ms <= clock_ms)
     }
 
-    /// Waits until no attempt with an unknown outcome can begin. Returns that time, if it had to.
+    /// Waits until no attempt with an unknown outcome can begin. Returns the end of the wait, or
+    /// `None` if no wait was needed.
     pub(crate) async fn outlast_unknown(&self) -> Option<Instant> {
         let until = self.unknown.filter(|until| Instant::now() < *until)?;
         tokio::time::sleep_until(until).await;

@@ -1,4 +1,5 @@
-//! The transport of a plain `Client`, so that code for a remote and a local one needs no generics.
+//! The transport of a plain `Client`: gRPC, or function calls to a node in the same process. One
+//! type covers both, so that code which works with either needs no generics.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::{AttemptError, Grpc, Transport};
 #[derive(Debug)]
 pub struct DefaultTransport(pub(crate) Link);
 
-/// An enum, since a trait object would cost each request an allocation for its future.
+/// The way to the nodes. It is an enum, since a trait object would cost each request an allocation
+/// for its future.
 #[derive(Debug)]
 pub(crate) enum Link {
     Remote(Box<Grpc>),

@@ -1,5 +1,9 @@
-//! What calls do after a read that has failed, or is *degraded*: it has reached too few copies of
-//! its key, and may lack values.
+//! Decides whether a put, delete or update goes on when the read before it has failed or is
+//! *degraded*: it has reached too few copies of its key, and may lack values.
+//!
+//! Such a call reads first to get the context of the values that it replaces. A write is *unread*
+//! if it is sent without that context. In a keyspace with siblings, the values that it has not seen
+//! then stay. A *handle* is a clone of a `Client` with options of its own.
 
 use bytes::Bytes;
 use dynamokv_api::Failure;
@@ -10,7 +14,7 @@ use crate::{
     Transport, Written,
 };
 
-/// A key that no application has.
+/// A key that no application has, so that the trial delete of `keeps_siblings` harms nothing.
 const UNUSED_KEY: &str = "dynamokv-unused-5f0c9be27a41d683";
 
 impl<T: Transport> Client<T> {
@@ -48,7 +52,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// A write that keeps the ttl replaces all values if it has no context.
+    /// Returns whether a write may go on although its read has failed. One that keeps the TTL may
+    /// not, since it replaces all values if it has no context.
     pub(crate) fn may_write_unread(&self) -> bool {
         self.options.mode == QuorumMode::Sloppy && !self.keeps_ttl
     }
@@ -65,6 +70,7 @@ impl<T: Transport> Client<T> {
     pub(crate) async fn delete_unseen(&self, key: Bytes, seen: &Seen) -> Result<Written> {
         let error = nothing_seen();
         if seen.last_writer {
+            // A last-writer-wins delete needs no context, and also removes the unseen values.
             self.delete_unread(key, error).await
         } else if self.retries.is_some() && !seen.context.is_empty() {
             // The read may have found the tombstone of the first attempt.
@@ -99,6 +105,7 @@ impl<T: Transport> Client<T> {
         // A silent node must not turn the answer of the next one into an unknown outcome.
         delete.kind = Kind::Read;
 
+        // The deadline 0 has always passed, so a last-writer-wins keyspace deletes nothing.
         let answer = self.shared.pass_on(delete, &client.options, Some(0)).await;
         matches!(answer, Err(Error::Invalid(details)) if details.reason == Reason::ContextRequired)
     }

@@ -1,4 +1,5 @@
-//! The error type of this crate.
+//! The error of a client's call, and what it tells about the call's effect: the call was either not
+//! applied, or its outcome is unknown.
 
 use std::fmt;
 use std::time::Duration;
@@ -107,7 +108,7 @@ pub struct Details {
     pub(crate) present_version: Option<u64>,
     /// The clock of the cluster, for a gateway's caller whose deadline has passed.
     pub(crate) clock_ms: Option<u64>,
-    /// Boxed, so that results stay small.
+    /// What a retry of a write with an unknown outcome needs. Boxed, so that results stay small.
     pub(crate) unresolved: Option<Box<Unresolved>>,
 }
 

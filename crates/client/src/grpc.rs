@@ -1,4 +1,8 @@
-//! The gRPC transport.
+//! The gRPC transport, which keeps one connection to each node.
+//!
+//! Frequent single requests to a node reuse one open stream, one request at a time, since that
+//! answers sooner than a new gRPC call. This is the *lone* stream of the module `lone`. Timeouts
+//! limit silence, not the length of a response: see `progress`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -29,6 +33,7 @@ pub struct Grpc {
     connect_timeout: Duration,
     message_bytes_max: usize,
     security: ClientSecurity,
+    /// Whether the client identifies itself by an access token.
     has_token: bool,
     connections: Mutex<BTreeMap<String, Arc<Connection>>>,
     /// The addresses that have answered; `None` without TLS.
@@ -131,7 +136,8 @@ impl Grpc {
         call: &pb::Call,
         timeout: Duration,
     ) -> Option<Result<pb::Replies, AttemptError>> {
-        // A stream is cut when its token ends, which would leave the outcome of a write unknown.
+        // A stream is cut when its access token ends, which would leave the outcome of a write
+        // unknown.
         if !fits_a_stream(call) || (self.has_token && !is_get(call)) {
             return None;
         }
@@ -242,6 +248,7 @@ impl Transport for Grpc {
     }
 }
 
+/// Returns whether the node itself has answered, even if with an error. That proves the handshake.
 fn is_from_node<A>(answer: &Result<A, AttemptError>) -> bool {
     match answer {
         Ok(_) => true,
@@ -249,12 +256,12 @@ fn is_from_node<A>(answer: &Result<A, AttemptError>) -> bool {
     }
 }
 
-/// The server may be behind a proxy. Many proxies close a connection with more frequent probes, or
-/// with HTTP/2 pings while no call is in progress; idle connections are therefore probed by TCP
-/// alone.
+/// Interval of the keep-alive probes. The server may be behind a proxy. Many proxies close a
+/// connection with more frequent probes, or with HTTP/2 pings while no call is in progress; idle
+/// connections are therefore probed by TCP alone.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_RETRIES: u32 = 2;
-/// On a slow line, the answer to a probe waits behind megabytes of data.
+/// Longest wait for the answer to a ping. On a slow line, it waits behind megabytes of data.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Counters in a linearizable keyspace.
+//! `Client::increment`: adds to the number in a linearizable key. The request travels as a put
+//! without a value. The counters of other keyspaces are CRDTs, in the module `crdt`.
 
 use bytes::Bytes;
 use dynamokv_api::{ErrorKind, Failure, Increment, Reason};
@@ -41,6 +42,7 @@ impl<T: Transport> Client<T> {
     }
 }
 
+/// Extracts the new number, which the node returns as decimal text, and its version.
 fn incremented(reply: Reply) -> Option<Incremented> {
     let Reply::Put(reply) = reply else {
         return None;

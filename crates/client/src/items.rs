@@ -134,6 +134,7 @@ impl<T: Transport> Client<T> {
             item.values = resolve_siblings(self.resolver.as_ref(), item.values);
             items.push(item);
         }
+        // A reverse read goes downwards, so the next page lowers the end of the range.
         let rest = |next| match range.reverse {
             true => ItemRange {
                 to: next,
@@ -231,4 +232,5 @@ impl<T: Transport> Client<T> {
     }
 }
 
+/// Items that a stream asks for in one request: the most that a page may have.
 const PAGE_ITEMS: u32 = 1_000;

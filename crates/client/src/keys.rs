@@ -1,4 +1,5 @@
-//! Lists the keys of a keyspace.
+//! The methods of `Client` that list the keys of a keyspace, as pages or as a stream. Any node can
+//! coordinate a listing, and an opaque cursor leads from one page to the next.
 
 use std::sync::Arc;
 
@@ -149,6 +150,7 @@ impl<T: Transport> Shared<T> {
         options: &Options,
     ) -> Result<Keys> {
         let has_types = matches!(request, Request::ListKeysWithTypes(_));
+        // A listing has no key to route by, so a random token picks the node.
         let random = self.state.lock().random.u64(..);
         let prepared = Prepared {
             token: Token(random),
@@ -173,7 +175,7 @@ impl<T: Transport> Shared<T> {
     }
 }
 
-/// One of the listings.
+/// The variant of `Request` that selects what is listed: keys, partition keys, or keys with types.
 type Call = fn(pb::ListKeysRequest) -> Request;
 
 const PAGE_KEYS: u32 = 1_000;

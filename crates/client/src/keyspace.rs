@@ -1,4 +1,5 @@
-//! Creates keyspaces.
+//! `Client::create_keyspace`. The creation travels as a get whose field `program` has the encoded
+//! settings, so it is routed and retried like a read.
 
 use dynamokv_api::{Creation, ErrorKind, KeyspaceSettings};
 use dynamokv_proto::pb;

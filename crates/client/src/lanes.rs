@@ -30,7 +30,9 @@ pub(crate) struct Lanes(Mutex<BTreeMap<NodeId, Lane>>);
 #[derive(Clone)]
 struct Lane {
     address: String,
+    /// The id of the cluster that the stream has named when it was opened.
     cluster: u64,
+    /// The queue of operations that wait to be sent.
     jobs: Sender<Queued>,
     traffic: Arc<Traffic>,
 }
@@ -139,6 +141,7 @@ async fn run<T: Transport>(
     mut jobs: Receiver<Queued>,
     traffic: Arc<Traffic>,
 ) {
+    // The operations that were sent and not answered, by their ids.
     let mut waiting = BTreeMap::new();
     let mut first = None;
     let mut next_id = 0;
@@ -246,7 +249,9 @@ fn complete(waiting: &mut BTreeMap<u64, ResponseSender>, response: pb::Replies) 
 const QUEUE_MAX: usize = 4_096;
 /// Time without operations after which a stream is closed, since nodes count it as a request.
 const IDLE: Duration = Duration::from_secs(1);
+/// Messages that may wait for the transport of one stream.
 pub(crate) const MESSAGES_MAX: usize = 4;
+/// Most operations in one message.
 pub(crate) const OPERATIONS_MAX: usize = 128;
 /// Size in bytes at which a message is sent. Nodes accept 8 MiB, and more if values may be larger.
 pub(crate) const MESSAGE_BYTES: usize = 256 << 10;

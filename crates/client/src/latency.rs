@@ -1,4 +1,5 @@
-//! Delay after which a read is sent to a second replica.
+//! Estimates the delay after which a read is *hedged*: also sent to a second replica. The delay is
+//! the 95th percentile of recent reads, so that about one read in 20 is slow enough.
 
 use std::time::Duration;
 
@@ -40,7 +41,9 @@ impl Percentile {
     }
 }
 
+/// The percentile that is estimated.
 const RANK: f64 = 0.95;
+/// Scales the change that one sample makes: 9.5 % up, or 0.5 % down.
 const STEP: f64 = 0.1;
 
 #[cfg(test)]

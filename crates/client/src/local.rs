@@ -1,4 +1,6 @@
-//! The transport to a node in the same process.
+//! The transport to a node in the same process, for programs that embed a node. Requests are
+//! function calls with the messages of the gRPC service `Store`. The client treats the node as a
+//! proxy: it sends everything there, and the node finds the replicas.
 
 use std::fmt;
 use std::sync::Arc;

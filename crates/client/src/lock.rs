@@ -1,4 +1,8 @@
-//! A lock on one key of a linearizable keyspace.
+//! `Lock`: a distributed lock on one key of a linearizable keyspace. The lock is taken by creating
+//! the key with a TTL, and the version of that write is the fencing token.
+//!
+//! This file has the caller's side. A background task, in `lease`, makes all writes; `wait` waits
+//! for the key to become free.
 
 mod lease;
 mod wait;
@@ -90,6 +94,7 @@ impl Lock {
 
         loop {
             let tried = Self::try_acquire(client, key.clone(), holder.clone(), ttl).await;
+            // Waiting helps only against a rival or a transient error.
             let may_pass = tried
                 .as_ref()
                 .map_or_else(Error::is_transient, Option::is_none);
@@ -153,6 +158,7 @@ impl Lock {
         let mut valid_until = self.valid_until.clone();
         while self.is_held() {
             let end = *valid_until.borrow_and_update();
+            // If the renewing task has ended, the lock still holds until its last validity.
             if let Ok(Err(_)) = timeout_at(end, valid_until.changed()).await {
                 sleep_until(end).await;
             }

@@ -1,4 +1,5 @@
-//! A stream for calls that follow each other: an open stream answers sooner than a new call.
+//! The *lone* stream to a node, which the gRPC transport reuses for calls that follow each other:
+//! an open stream answers sooner than a new call. Concurrent calls share `lanes` instead.
 //!
 //! One call at a time takes the stream, and reads the response itself. So no task stands between
 //! the caller and the connection, no other operation can delay it, and dropping the call resets the
@@ -30,7 +31,8 @@ pub(crate) struct LoneCalls {
     slot: Weak<Slot>,
 }
 
-/// Empty while the stream is being opened, while a call has it, and after it has failed.
+/// The place where the stream rests between calls. It is empty while the stream is being opened,
+/// while a call has it, and after it has failed.
 pub(crate) type Slot = Mutex<Option<LoneStream>>;
 
 /// An open stream without an operation in progress.
@@ -68,6 +70,7 @@ impl LoneCalls {
             let slot = Arc::<Slot>::default();
             let opened = open();
             self.slot = Arc::downgrade(&slot);
+            // This task owns the slot, so the stream is closed when the timeout ends the task.
             tokio::spawn(timeout(LIFETIME, async move {
                 let stream = opened.await;
                 *slot.lock() = stream;

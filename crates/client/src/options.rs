@@ -1,4 +1,5 @@
-//! Options of single requests.
+//! The quorums, timeout and retry behaviour of requests. They belong to a *handle*: a clone of a
+//! `Client` that shares its connections, but has options of its own.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! Pipelines: many operations in progress over one stream to each node, answered in the order in
 //! which they finish.
+//!
+//! Such a stream is a *lane*, and the module `lanes` runs it. Only the first attempt of an
+//! operation goes there; a retry is an ordinary call. A *job* is a prepared request with the state
+//! of its attempts.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -67,6 +71,7 @@ impl<T: Transport> Pipeline<T> {
         Either::Right(pipeline.finish(job, sent, permit))
     }
 
+    /// Waits for the attempt that was `sent`, and retries the operation if that has failed.
     async fn finish(
         self,
         mut job: Job,
@@ -75,6 +80,7 @@ impl<T: Transport> Pipeline<T> {
     ) -> Result<Done> {
         let shared = &self.client.shared;
         while let Some((node, response)) = sent.take() {
+            // If the caller drops the operation during the wait, this guard has the node probed.
             let mut awaited = shared.awaiting(Some((node, Instant::now())));
             let received = response.receive().await;
             awaited.attempt = None;
@@ -87,6 +93,7 @@ impl<T: Transport> Pipeline<T> {
                 Err(failed) => shared.resend_or_fail(&mut job.started, node, failed),
             }
 
+            // An attempt that was only refused for its deadline goes over the stream again.
             if job.started.operation.is_first_due() {
                 sent = self.send(&mut job, Instant::now());
             }

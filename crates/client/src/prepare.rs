@@ -1,4 +1,8 @@
-//! Converts calls to requests, and responses to results.
+//! Converts the gets, puts and deletes of a `Client` to requests, and the responses to results.
+//!
+//! A request takes its keyspace, options and TTL from the *handle*, the clone of the client on
+//! which the call is made. The *marks* of a response are its metadata, such as whether the read was
+//! degraded.
 
 use std::time::Duration;
 
@@ -143,6 +147,7 @@ impl<T: Transport> Client<T> {
     }
 }
 
+/// Converts the response to a get.
 pub(crate) fn versions(completed: Completed) -> Result<Versions> {
     let attempts = completed.attempts;
     let Reply::Get(reply) = completed.reply else {
@@ -161,6 +166,7 @@ pub(crate) fn versions(completed: Completed) -> Result<Versions> {
     })
 }
 
+/// Converts the response to a put or delete.
 pub(crate) fn written(completed: Completed) -> Result<Written> {
     let attempts = completed.attempts;
     let left = match completed.reply {
@@ -189,7 +195,8 @@ pub(crate) fn invalid(failure: Failure) -> Error {
     Error::Invalid(Details::of(failure, 0))
 }
 
-/// Rounds up: a ttl of zero has a meaning of its own, and an age must not be too low.
+/// Converts to milliseconds, rounding up: a TTL of zero has a meaning of its own, and the age of a
+/// retried write must not be too low.
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -58,6 +58,7 @@ impl<T: Transport> Shared<T> {
             // A probe would only add to the load.
             Cause::Said(ErrorKind::Overloaded) => {}
             Cause::Said(kind) if kind.retry() == Retry::Never => {}
+            // After a shorter timeout even a healthy node may be silent, so it is only suspected.
             Cause::NotSent | Cause::Lost if timeout >= SLOW => {
                 self.avoid(node);
 
@@ -103,7 +104,7 @@ impl<T: Transport> Shared<T> {
         }
     }
 
-    /// Returns the pause before the next probe, if the node needs one.
+    /// Probes a node once. Returns the pause before the next probe, if the node needs one.
     async fn probe(self: &Arc<Self>, node: NodeId) -> Option<Duration> {
         let topology = self.topology();
         let Some(member) = topology.node(node) else {
@@ -111,6 +112,7 @@ impl<T: Transport> Shared<T> {
             return None;
         };
 
+        // The health check travels as a get, encoded in its field `program`.
         let request = Request::Get(pb::GetRequest {
             program: Probe::Health.program(),
             ..pb::GetRequest::default()

@@ -1,5 +1,8 @@
 //! Timeouts for silence, not for the duration of a response: a slow line must not look like a dead
 //! node.
+//!
+//! The gRPC transport wraps the channel of each call, to record when a part of the response
+//! arrives. The call times out only if nothing has arrived for a whole timeout.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -21,7 +24,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Starts with a call.
+    /// Creates the record for a call that begins now.
     pub(crate) fn new() -> Self {
         let last = Arc::new(Mutex::new(Instant::now()));
         Self { last }

@@ -13,8 +13,9 @@ use crate::shared::Shared;
 use crate::transport::Transport;
 use crate::wire::Request;
 
-/// Returns the kind of a request that may leave a quiet node. Additions, and commands of Redis that
-/// write, stay until the node is avoided: with siblings they are exact only at one node.
+/// Returns the kind of round trip of a request that may leave a quiet node; `None` for any other.
+/// Additions, and lists of Redis commands that write (*programs*), stay until the node's circuit
+/// breaker opens: with siblings they are exact only at one node.
 pub(crate) fn wait_of(request: &Request) -> Option<Wait> {
     match request {
         Request::Get(_) => Some(Wait::Read),
@@ -41,7 +42,8 @@ pub(crate) fn may_replace(
 }
 
 impl<T: Transport> Shared<T> {
-    /// Judges a node that has not answered an attempt. Returns when to do so again.
+    /// Decides whether a node that has not answered an attempt is quiet. Returns when to check
+    /// again, or `None` if it is quiet.
     pub(crate) fn check_silence(
         self: &Arc<Self>,
         node: NodeId,

@@ -2,6 +2,10 @@
 //!
 //! The *topology* is the view that a client has of the members and the ring. A *seed* is an address
 //! that the caller has given.
+//!
+//! An address may lead to a *foreign* node, one of another cluster. The client stays with the
+//! cluster that it chose first. It changes only if that choice was doubtful, or to a *successor*: a
+//! cluster that names the known one as its predecessor, as after a restore.
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
@@ -268,6 +272,7 @@ impl<T: Transport> Shared<T> {
 
         let mut successor = None;
         for answer in answers.into_iter().flatten() {
+            // Any answer from the known cluster shows that it still exists, and ends the search.
             let other = answer.filter(|it| it.cluster_id() != known.cluster_id())?;
             if other.predecessor() == Some(known.cluster_id()) {
                 successor.get_or_insert(other);
@@ -346,6 +351,8 @@ const STRANGER: &str = "its cluster has no member at any other of the given addr
 /// Time for which only another cluster must answer. A seed may be a load balancer, with one foreign
 /// server among many.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(2);
+/// Longest interval between refreshes while the choice of the cluster is doubtful.
 const RECONSIDER_EVERY: Duration = Duration::from_secs(1);
 const REFRESH_PAUSE: Duration = Duration::from_millis(100);
+/// Members that one refresh asks before it turns to the seeds.
 const SOURCES_MAX: usize = 3;

@@ -63,6 +63,7 @@ pub(crate) struct RetryState {
     attempt_timeout: Duration,
     /// Further time for an attempt, such as for sending a large request.
     sending: Duration,
+    /// The timeout of the latest attempt.
     last_timeout: Duration,
     attempts_left: u32,
     pauses: Pauses,
@@ -80,7 +81,7 @@ pub(crate) struct RetryState {
     tried: Vec<NodeId>,
     /// Whether an attempt may have been applied.
     uncertain: bool,
-    /// Whether the caller has made such an attempt before.
+    /// Whether the caller has sent this write before, with an unknown outcome.
     is_retry: bool,
     /// Whether the node that reports an unknown outcome gets the next attempt.
     stays: bool,
@@ -337,6 +338,8 @@ impl RetryState {
             AttemptError::new(cause, "no answer within the timeout")
         });
         let is_write = self.kind != Kind::Read;
+        // A linearizable key's final refusal holds for all attempts. Otherwise one attempt that may
+        // have been applied makes the whole outcome unknown, whatever the last one says.
         let kind = match failed.cause {
             Cause::Said(kind) if failed.failure.is_final() => kind,
             _ if self.is_retry && !is_mistaken(&failed.failure) => ErrorKind::Unknown,
@@ -406,6 +409,7 @@ enum Next {
     SameLater,
 }
 
+/// Returns where a request goes after an attempt has failed with `cause`.
 fn after(kind: Kind, cause: Cause) -> Next {
     match (kind, retry(cause)) {
         (_, Retry::Never) => Next::Fail,

@@ -1,4 +1,6 @@
-//! Selects the node for the next attempt.
+//! Selects the node for the next attempt of a request. The client prefers a healthy replica of the
+//! key (an *owner*), since any other node would have to forward the request. A node is *avoided*
+//! while its circuit breaker is open, and *near* if it is in the client's zone.
 
 use dynamokv_quorum::PeerHealth;
 use dynamokv_ring::{NodeId, Placement, Token, Zone};
@@ -33,6 +35,7 @@ pub(crate) fn next(
             .find(is_healthy)
             .or_else(|| nodes.min_by_key(|node| health(*node)))
     };
+    // Without a ring, as behind a gateway, any node will do.
     let Some(ring) = topology.ring() else {
         let nodes: Vec<NodeId> = topology.nodes().iter().map(|node| node.id).collect();
         return best(&nodes, random);

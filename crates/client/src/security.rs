@@ -1,5 +1,6 @@
-//! How the client connects and identifies itself. Without the feature `tls` it does neither by more
-//! than an address.
+//! How the client secures its connections and identifies itself, or the caller for whom a gateway
+//! sends a request. The types come from `dynamokv-security`. Without the feature `tls`, stand-ins
+//! connect in plain text and send no identity.
 
 use dynamokv_api::{Caller, Failure};
 #[cfg(feature = "tls")]

@@ -45,7 +45,7 @@ pub(crate) struct Shared<T> {
     pub(crate) stale: Arc<Notify>,
     /// The task that refreshes the topology. It is aborted with the last handle.
     refresher: Mutex<Option<AbortHandle>>,
-    /// The source of automatic idempotency keys.
+    /// The source of automatic idempotency keys, each of which has a *slot* while its write runs.
     pub(crate) slots: Slots,
     /// The estimate of the clock of the cluster, for the deadlines of writes.
     pub(crate) clock: ClusterClock,
@@ -72,6 +72,7 @@ pub(crate) struct State {
     pub(crate) zone: Option<Zone>,
     /// The members at whose address a node of another cluster answers.
     pub(crate) foreign: BTreeSet<NodeId>,
+    /// The latest change of this client to another cluster.
     pub(crate) cluster_change: Option<ClusterChange>,
     pub(crate) cluster_changes: u64,
 }

@@ -66,9 +66,9 @@ pub(crate) fn fits_a_stream(call: &pb::Call) -> bool {
         && !is_forwarded()
 }
 
-/// Calls in progress from which on they share streams.
+/// Number of concurrent calls from which calls share streams.
 const CALLS_MIN: usize = 4;
 /// Most data of a request or response that shares a stream.
 const BYTES_MAX: usize = 64 << 10;
-/// Operations that share the stream to a node. It works on 256 at a time.
+/// Most operations on the shared stream to a node. The node works on 256 of a stream at a time.
 pub(crate) const SHARED_MAX: usize = 192;

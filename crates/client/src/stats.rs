@@ -1,4 +1,4 @@
-//! Statistics of a client, for monitoring.
+//! `Client::stats` and `Client::ping`: the counters of a client and a health check, for monitoring.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

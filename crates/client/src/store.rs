@@ -1,4 +1,7 @@
 //! The client as a [`Store`], for proxies that speak a protocol themselves.
+//!
+//! A gateway decodes the requests of its callers, and passes them on to the nodes through this
+//! implementation. A *program* is a list of Redis commands for one key.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +23,8 @@ use crate::transport::Transport;
 use crate::wire::{Completed, Reply, Request};
 use crate::{Client, Options, crdt, whole_key};
 
-/// Fewer reads share streams, on which each can leave a quiet node at once.
+/// Least number of reads that `try_together` batches. Fewer go over the shared streams, on which
+/// each can leave a quiet node at once.
 const TOGETHER_MIN: usize = 9;
 
 /// Each request goes to a replica of its key, in the name of its caller, and is retried elsewhere
@@ -133,6 +137,7 @@ impl<T: Transport> Client<T> {
         self.shared.call_watch(request).ok_into().err_into()
     }
 
+    /// Sends one request other than a watch to the nodes, and converts the response back.
     async fn forward(&self, mut request: dynamokv_api::Request) -> Outcome {
         let mut options = options_of(&request);
         let deadline_ms = match &mut request.operation {
@@ -161,7 +166,8 @@ impl<T: Transport> Client<T> {
         };
         let mut completed = self.shared.pass_on(prepared, &options, deadline_ms).await?;
 
-        // The node has told its clock for the deadlines of this client.
+        // The node has sent its clock only for the deadlines that this client added. A caller that
+        // has sent no deadline needs it only where the last writer wins.
         let is_value = matches!(completed.reply, Reply::Put(_) | Reply::Delete(_));
         if is_value && deadline_ms.is_none() && !completed.marks.last_writer {
             completed.marks.clock_ms = None;

@@ -1,4 +1,9 @@
-//! The client's view of the cluster.
+//! The *topology*: the client's view of the members and the ring, by which it sends each request
+//! straight to a replica. A node sends only the members; the client computes the ring from them,
+//! and checks it against the node's fingerprint.
+//!
+//! A *seed* is an address that the caller has given. A *front* is a proxy, such as a gateway, that
+//! hides the members.
 
 use std::num::NonZeroU32;
 

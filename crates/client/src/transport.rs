@@ -1,4 +1,6 @@
-//! The interface between the client and the network.
+//! `Transport`, the interface between the client and the network, and the error of one *attempt*:
+//! one sending of a request to one node. Routing and retries lie above this interface, and decide
+//! by the `Cause` of that error.
 
 use std::future::Future;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -113,6 +115,7 @@ impl AttemptError {
         self.failure.reason == Reason::WrongCluster
     }
 
+    /// Prefixes the message with the name of the node.
     pub(crate) fn at(mut self, node: &str) -> Self {
         self.failure.message = format!("{node}: {}", self.failure.message);
         self

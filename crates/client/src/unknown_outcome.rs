@@ -177,8 +177,8 @@ impl Identity<'_> {
         *self.repeated || self.names_an_attempt()
     }
 
-    /// Returns whether a new idempotency key is missing. One that only the caller knows is left to
-    /// the nodes to demand.
+    /// Returns whether the client must create an idempotency key. It must not for a request that
+    /// refers to an earlier attempt: only the caller knows that key, and the nodes will demand it.
     pub(crate) fn needs_key(&self) -> bool {
         self.idempotency_key.is_empty() && !self.names_an_attempt()
     }
@@ -189,6 +189,7 @@ impl Identity<'_> {
         Age::new(told.or((!self.is_retry()).then_some(Duration::ZERO)), now)
     }
 
+    /// Returns whether the request refers to an earlier attempt, by settling it or by its age.
     fn names_an_attempt(&self) -> bool {
         self.settles || self.told_age_ms().is_some()
     }

@@ -1,4 +1,8 @@
-//! Updates: read, decide and write. Only a write that was refused is decided again.
+//! `Client::modify`: reads a key, lets the caller's function decide on a change, and writes that
+//! with the context or version of the read.
+//!
+//! A *round* is one such decision and write. Another round follows only if the write was refused
+//! because the key had changed, so the change is applied at most once.
 
 use bytes::Bytes;
 
@@ -146,6 +150,8 @@ impl<T: Transport> Client<T> {
                 Change::Delete if !known.values.is_empty() => {
                     (None, self.delete_known(key.clone(), &known).await)
                 }
+                // A degraded read may have missed values, so finding none does not complete a
+                // delete.
                 Change::Delete if known.degraded && rounds == 0 => return Err(nothing_seen()),
                 Change::Delete | Change::Keep => return Ok(known.into_result(None, rounds)),
             };

@@ -1,4 +1,5 @@
-//! Values, contexts and results.
+//! The data that callers pass to gets, puts and deletes, and get back from them: contexts, values
+//! to write, and the results of reads and writes.
 
 use bytes::Bytes;
 use dynamokv_api::versions::version_in;
@@ -54,7 +55,8 @@ impl Context {
         }
     }
 
-    /// Returns the version that a write with this context requires.
+    /// Returns the version that a write with this context requires; `None` unless the context is
+    /// that of a linearizable key.
     pub(crate) fn condition(&self, keyspace: &str, key: &[u8]) -> Option<u64> {
         if self.is_unconditional || self.is_empty() {
             return None;

@@ -30,6 +30,7 @@ impl<T: Transport> Client<T> {
         message.mode = mode(self.options.mode);
         let token = self.token(&message.key);
 
+        // An empty `next` starts at the beginning. Each response tells where to go on.
         let mut all = Deleted::new(0, Some(Bytes::new()));
         while let Some(from) = all.next {
             message.from = from;
@@ -69,6 +70,7 @@ impl<T: Transport> Client<T> {
         let mut rest = Some(ItemRange::default());
 
         while let Some(range) = rest {
+            // A page may be empty before the end of the range, if its time has run out.
             let page = items.range_page(&range, 1).await?;
             if !page.items.is_empty() {
                 return Ok(true);
@@ -79,7 +81,7 @@ impl<T: Transport> Client<T> {
     }
 }
 
-/// A keyspace that cannot hold a type of data has none of it.
+/// Turns the refusal of a keyspace that cannot hold a type of data into an empty result.
 fn unless_unserved<A: Default>(found: Result<A>) -> Result<A> {
     found.or_else(
         |error| match error.details().map(|details| details.reason) {

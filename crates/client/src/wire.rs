@@ -231,6 +231,7 @@ pub(crate) fn failed(status: &Status) -> AttemptError {
     let cause = if causes().any(|error| error.is::<ConnectError>()) {
         Cause::NotSent
     } else if status.code() == Code::Unimplemented {
+        // The server has answered, but does not have the service.
         Cause::Said(ErrorKind::Internal)
     } else {
         Cause::Lost

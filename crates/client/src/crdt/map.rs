@@ -1,4 +1,5 @@
-//! A map whose concurrent changes the cluster merges (a CRDT).
+//! The client's handle for one key that holds a map, whose concurrent changes the cluster merges (a
+//! CRDT). Its calls go through `Handle`, which counters and sets use too.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use super::methods::{collection_methods, key_methods};
 use super::{ElementPage, Handle};
 use crate::{DefaultTransport, Result, Transport, Watch};
 
-/// Fields that have bytes or are counters. Made by [`Client::map`](crate::Client::map). Calls for
-/// many fields work like those of a [`Set`](crate::Set).
+/// A map whose fields hold bytes or are counters. Made by [`Client::map`](crate::Client::map).
+/// Calls for many fields work like those of a [`Set`](crate::Set).
 #[derive(Debug)]
 pub struct Map<T = DefaultTransport>(pub(super) Handle<T>);
 
@@ -56,7 +57,7 @@ impl<T: Transport> Map<T> {
         self.0.elements()
     }
 
-    /// Removes what a read of these fields finds, and returns how many existed.
+    /// Removes these fields as far as a read finds them, and returns how many existed.
     ///
     /// # Errors
     /// As for [`Set::add`](crate::Set::add).

@@ -1,5 +1,8 @@
 //! The methods that counters, sets and maps have in common. They are macros, because a caller would
 //! have to import a trait.
+//!
+//! They expand inside `Counter`, `Set` and `Map`, where `self.0` is the `Handle` that sends the
+//! requests for one key.
 
 /// The methods of a set and a map.
 macro_rules! collection_methods {

@@ -1,4 +1,7 @@
 //! Counters, sets and maps whose concurrent changes the cluster merges (CRDTs).
+//!
+//! This module adds the methods of `Client` that return a *handle* for one such key: a `Counter`,
+//! `Set` or `Map`. All three wrap `Handle`, which sends their requests.
 
 mod counter;
 mod handle;

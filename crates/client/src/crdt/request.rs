@@ -16,7 +16,7 @@ use crate::retry::Kind;
 use crate::wire::{Completed, Reply, Request};
 use crate::{Idempotency, Options, Result};
 
-/// Number of elements that a node writes at once. A longer request takes several such rounds.
+/// Number of elements that a node writes at once, in one *round*. A longer request takes several.
 const ROUND_ELEMENTS: usize = 64;
 
 /// Decides how a request may be retried and hedged.

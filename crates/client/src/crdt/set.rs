@@ -1,4 +1,5 @@
-//! A set whose concurrent changes the cluster merges (a CRDT).
+//! The client's handle for one key that holds a set, whose concurrent changes the cluster merges (a
+//! CRDT). Its calls go through `Handle`, which counters and maps use too.
 
 use std::time::Duration;
 
@@ -44,7 +45,7 @@ impl<T: Transport> Set<T> {
         self.0.elements().map_ok(|member| member.name)
     }
 
-    /// Removes what a read of these members finds, and returns how many existed.
+    /// Removes these members as far as a read finds them, and returns how many existed.
     ///
     /// # Errors
     /// As for [`Set::add`](crate::Set::add).

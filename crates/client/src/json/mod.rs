@@ -1,4 +1,5 @@
-//! Values of the caller's own type, stored as JSON.
+//! `Json`: a typed wrapper of `Client`, which stores values of the caller's own type as JSON, and
+//! merges siblings with the caller's function.
 //!
 //! Invariant: `put` and `modify` replace only values that they have read and decoded.
 
@@ -146,6 +147,7 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
         let client = self.client.allowing_unread();
 
         let replace = |values: &[Value]| {
+            // Decoding only checks the type: a value of another type must not be replaced.
             for value in values {
                 decode::<V>(&value.bytes)?;
             }
@@ -153,7 +155,8 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
         };
         let key = key.into();
         match client.run_update(key.clone(), false, replace).await {
-            // An update needs a whole read where the last writer wins, but this value rests on none.
+            // Where the last writer wins, an update fails after a degraded read. This value does
+            // not depend on what was read, so it is written anyway.
             Err(Error::NotApplied(details))
                 if details.reason == Reason::Unreadable && client.may_write_unread() =>
             {
@@ -262,6 +265,7 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
 }
 
 impl<V, T> Json<V, T> {
+    /// Returns a handle with the same merge function, which sends its requests through `client`.
     fn through(&self, client: Client<T>) -> Self {
         let merge = Arc::clone(&self.merge);
         Self { client, merge }
@@ -324,7 +328,8 @@ fn as_json(text: String) -> NewValue {
     NewValue::new(text).with_content_type(CONTENT_TYPE)
 }
 
-/// Decodes the result too: JSON has `null` for a NaN, and such a value would block its key.
+/// Encodes a value, and checks that it can be decoded again: JSON has `null` for a NaN, and such a
+/// value would block its key.
 fn encode<V: Serialize + DeserializeOwned>(value: &V) -> Result<String> {
     let checked = serde_json::to_string(value)
         .and_then(|text| serde_json::from_str::<V>(&text).map(|_| text));

@@ -1,7 +1,8 @@
-//! Carries the fields that a caller's type lacks from the stored JSON into the new one.
+//! Carries the fields that a caller's type lacks from the stored JSON into the new one. So
+//! `Json::modify` in an older program erases nothing that a newer one has written.
 //!
-//! A field is *unknown* if the stored text has it, and the same value has it no more once the type
-//! has decoded and encoded it. Such fields stay text, so that no number is rounded.
+//! A field is *unknown* if the stored text has it, but it is gone once the type has decoded and
+//! encoded that text. Such fields stay text, so that no number is rounded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +13,10 @@ use serde_json::value::RawValue;
 pub(super) enum Unknown {
     /// The value itself is unknown.
     Field(String),
-    /// An object that has some, by the names of its fields.
+    /// An object that contains unknown fields, by the names of its fields.
     Object(BTreeMap<String, Unknown>),
-    /// An array that has some. Its elements have no names by which a change could be followed.
+    /// An array that contains unknown fields, as it is `stored` and as the type encodes it
+    /// (`known`). Its elements have no names by which a change could be followed.
     Array { stored: String, known: String },
 }
 
@@ -54,7 +56,7 @@ impl Unknown {
         (!fields.is_empty()).then_some(Self::Object(fields))
     }
 
-    /// Adds the unknown fields of a sibling. `name` is that of this value.
+    /// Adds the unknown fields of a sibling. `name` names this value in errors.
     pub(super) fn join(self, other: Self, name: &str) -> Result<Self, Loss> {
         match (self, other) {
             (Self::Object(mut ours), Self::Object(theirs)) => {
@@ -91,6 +93,7 @@ impl Unknown {
                 }
                 Ok(object_text(texts))
             }
+            // The caller has not changed the array, so its stored text can stay.
             (Self::Array { stored, known }, _) if new == known => Ok(stored.clone()),
             (Self::Array { .. }, _) if array(new).is_some_and(|new| !new.is_empty()) => {
                 Err(Loss::Array(name.to_owned()))

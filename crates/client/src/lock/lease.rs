@@ -1,5 +1,9 @@
 //! The task that takes, renews and releases a lock. No write of it is ever cancelled, so it always
 //! knows the version of the key or can find it out.
+//!
+//! Each write is conditional: it creates the key, or requires the version of this holder's last
+//! write. A write whose outcome is unknown is *settled* before the next one: the cluster returns
+//! its result, or promises never to apply it.
 
 use std::time::Duration;
 
@@ -41,6 +45,8 @@ enum Step {
 
 impl<T: Transport> Lease<T> {
     pub(super) fn new(client: &Client<T>, key: Bytes, holder: NewValue, ttl: Duration) -> Self {
+        // Each write needs an idempotency key of its own and must set the TTL anew, whatever the
+        // caller's handle says.
         let mut client = client.sending_ttl(ttl);
         client.options.idempotency = Idempotency::Automatic;
         client.keeps_ttl = false;
@@ -75,6 +81,7 @@ impl<T: Transport> Lease<T> {
             }
             other => drop(acquired.send(other.map(|_| None))),
         }
+        // Free the key if it may still be held. After one TTL it has expired by itself.
         let max_wait = self.ttl.min(CLEANUP_MAX);
         if let Err(error) = self.persist(Step::Release, max_wait).await {
             tracing::debug!(%error, "releasing a lock failed");
@@ -120,6 +127,7 @@ impl<T: Transport> Lease<T> {
                 tracing::debug!(%error, "renewing a lock failed");
                 Instant::now() + (self.ttl / 20).min(RETRY_PAUSE_MAX)
             });
+            // A lock that has once been invalid stays so, even if a late renewal succeeds.
             validity.send_modify(|until| {
                 if Instant::now() < *until {
                     *until = self.valid_until();
@@ -129,7 +137,8 @@ impl<T: Transport> Lease<T> {
         asked.await.ok()
     }
 
-    /// A hundredth of the ttl is left for clocks that run at different rates.
+    /// Returns until when no rival can have the lock. A hundredth of the TTL is left for clocks
+    /// that run at different rates.
     fn valid_until(&self) -> Instant {
         let end = |grant: Grant| grant.sent + (self.ttl - self.ttl / 100);
         self.grant.map_or_else(Instant::now, end)
@@ -154,6 +163,8 @@ impl<T: Transport> Lease<T> {
         }
     }
 
+    /// Makes one attempt to take or renew the lock. Afterwards `grant` is `None` if that was
+    /// refused.
     async fn hold(&mut self) -> Result<()> {
         if self.settle().await? {
             return Ok(());
@@ -178,7 +189,8 @@ impl<T: Transport> Lease<T> {
         Ok(())
     }
 
-    /// An unknown delete needs no settling: no later holder has its version.
+    /// Deletes the key if this holder has it. A delete with an unknown outcome needs no settling:
+    /// no later holder has its version.
     async fn release(&mut self) -> Result<()> {
         self.settle().await?;
         if let Some(Grant { version, .. }) = self.grant {

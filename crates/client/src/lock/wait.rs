@@ -1,4 +1,7 @@
-//! Waits until the key of a lock has no value. The node tells its waiters in turn.
+//! Waits until the key of a lock has no value, by a watch or else by polling.
+//!
+//! The watch is *in turn*: a node tells only its oldest waiter that the key is free, and the next
+//! one if no write follows. So the waiters do not all race for the lock at once.
 
 use std::time::Duration;
 

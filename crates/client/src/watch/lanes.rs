@@ -1,7 +1,10 @@
-//! The streams on which watches wait: one for each node and identity, apart from all other calls.
+//! The streams on which watches wait, apart from all other calls. A *lane* is one such stream with
+//! the task that runs it. There is one for each node and identity, since a gateway watches in the
+//! names of many callers.
 //!
 //! A node that has nothing to report is as silent as one that is frozen or cut off. So a lane has
-//! its node probed, and fails its watches once that node is avoided.
+//! its node *probed* by a health check, and fails its watches once that node is *avoided*: its
+//! circuit breaker is open.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -29,7 +32,8 @@ use crate::transport::{AttemptError, Cause, Transport};
 
 /// Interval at which a lane has its node probed, and ends if it has no watch.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// Half of the streams of one connection, so that a gateway keeps some for other calls.
+/// Most lanes of a client: half of the streams of one connection, so that a gateway keeps some for
+/// other calls.
 const LANES_MAX: usize = 2_048;
 
 type Answer = Result<pb::Reply, AttemptError>;
@@ -168,6 +172,7 @@ impl<T: Transport> Lane<T> {
         }
     }
 
+    /// Fails the lane if its node is unhealthy, and closes it if it has no watch.
     fn check(&mut self) -> Result<(), AttemptError> {
         let client = self.client.upgrade().ok_or_else(closed)?;
         if client.should_leave(self.node) {

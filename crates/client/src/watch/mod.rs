@@ -1,4 +1,8 @@
-//! Reads that wait for a change.
+//! The methods of `Client` that watch a key or a range of items. A watch is a long poll: a read
+//! with a watch token, which the node answers once the result differs from what the token names.
+//!
+//! `stream` repeats such requests as a stream of states, `request` sends one of them, and `lanes`
+//! has the gRPC streams on which they wait.
 
 mod lanes;
 mod request;

@@ -1,4 +1,6 @@
-//! Sends one watch, and moves it to the next node when its own fails.
+//! Sends one request of a watch, and moves it to the next node when its node fails. `message.token`
+//! is the watch token, which names the state that the caller has seen; a `Token` is the hash of the
+//! key.
 //!
 //! A wait is no sign of a slow node, so a watch is never hedged, and counts in no latency and no
 //! budget of retries.
@@ -38,6 +40,7 @@ impl<T: Transport> Shared<T> {
         let deadline = wait_end + timeout;
 
         let mut tried = Vec::new();
+        // The failure that the caller will get: the most informative one so far.
         let mut told = AttemptError::new(Cause::NotSent, "no node is known");
         let mut attempts_left = self.config.attempts_max;
         while attempts_left > 0
@@ -72,6 +75,7 @@ impl<T: Transport> Shared<T> {
             }
         }
 
+        // A watch only reads, so it has no effect that could be unknown.
         let kind = match told.failure.kind {
             ErrorKind::Unknown => ErrorKind::NotApplied,
             kind => kind,

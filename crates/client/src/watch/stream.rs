@@ -1,4 +1,7 @@
 //! A watch as a stream of states, which outlasts the failures of nodes.
+//!
+//! A *state* is one result of the watched read. The `Follower` behind the stream repeats a long
+//! poll, each time with the watch token of the last state.
 
 use std::fmt;
 use std::pin::Pin;
@@ -198,7 +201,8 @@ impl<T: Transport, S> Follower<T, S> {
 }
 
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
-/// Nodes that catch up without a change tell so only at the end of a wait.
+/// Longest wait of a request while the nodes are behind. It is short, since nodes that catch up
+/// without a change tell so only at the end of a wait.
 const WAIT_WHILE_BEHIND: Duration = Duration::from_secs(2);
 const BEHIND: &str = "the nodes that answer are behind: they lack a write that this watch has \
     seen; wait for the others, or start a new watch to follow what these have";
