@@ -1,4 +1,5 @@
-//! Settings of a coordinator.
+//! Settings of the coordinator of versioned objects: those of the generic coordinator in
+//! `replication`, and the limits of the cache that recognizes retried writes.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -34,6 +35,7 @@ impl Default for Config {
     fn default() -> Self {
         let usual = replication::Config::default();
         Self {
+            // `MIN` is 1, so R and W are 2.
             read_quorum: NonZeroUsize::MIN.saturating_add(1),
             write_quorum: NonZeroUsize::MIN.saturating_add(1),
             timeout: usual.timeout,

@@ -3,6 +3,9 @@
 //! An *object* is a key with its siblings, the values that were written concurrently. Each value is
 //! named by a *dot*, the unique id of its write. Quorums, hints and read repair do not depend on
 //! the kind of value, and are left to [`replication::Coordinator`].
+//!
+//! An *owner* is a replica of a key. A *view* is this node's snapshot of the rings and the live
+//! members. The *join* of the states of a key is their merge.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

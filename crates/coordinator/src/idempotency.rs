@@ -6,7 +6,9 @@
 //! the unique id of the write.
 //!
 //! The cache is in memory and bounded, so a retry may miss the first attempt and get a second dot.
-//! Replicas then merge the two values into one by their [marks](dynamokv_vclock::Attempt).
+//! Replicas then merge the two values into one by their [marks](dynamokv_vclock::Attempt), which
+//! name the request of a value. The *delta* of a write is the state that it sends to the replicas:
+//! its value, dot and context.
 
 #[cfg(test)]
 mod tests;
@@ -291,6 +293,7 @@ impl WriteId {
         self.0 as u64 ^ content
     }
 
+    /// Returns the bits of the id that an index entry keeps, to skip most other records.
     fn tag(self) -> u32 {
         self.0 as u32 & !NUMBER_MASK
     }
@@ -316,4 +319,5 @@ fn hash(parts: &[&[u8]]) -> u128 {
 const ROW: usize = 16;
 /// Bits of the record number in an [`IndexEntry`]: far more than there are records.
 const NUMBER_MASK: u32 = (1 << 24) - 1;
+/// Number of locks over which the writes are spread by their ids.
 const LOCKS: usize = 64;

@@ -3,6 +3,9 @@
 //!
 //! A *state* is the siblings of a key with their causal context. A *delta* is the state that one
 //! write produces, which each replica merges into its own.
+//!
+//! The generic coordinator in `replication` works with any value that merges, and `Object` is that
+//! value here. `planted::is` switches on a deliberate bug, which tests must find.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! An [`ObjectStore`] with its hints, as the [`Store`] of a replica.
+//! Adapts an [`ObjectStore`] with its hints to the [`Store`] that the generic replica needs.
+//!
+//! An *object* is a key with its siblings, and to *join* is to merge an incoming state into it. To
+//! *mark* a key is to write a hint for it. A *dot* is the unique id of a write. `planted::is`
+//! switches on a deliberate bug, which tests must find.
 //!
 //! Invariant: a value that is held for another node is written in one batch with its hint. Without
 //! the hint the value would never be delivered.
@@ -23,6 +27,7 @@ pub(crate) struct Objects<H> {
     pub(crate) store: Arc<ObjectStore>,
     /// The recent writes with an idempotency key.
     pub(crate) idempotency: IdempotencyCache,
+    /// Notified when a write has replaced a damaged record, which the other replicas must complete.
     pub(crate) damage_replaced: Notify,
     pub(crate) hints: Arc<H>,
 }

@@ -1,5 +1,8 @@
-//! Throttles the background work of a node: runs the [pacer] with the clock. All background work
-//! shares its rate.
+//! Throttles the background work of a node, so that it yields to requests. The work proceeds in
+//! *steps*: it asks for the size of the next one, does it, and reports it, which may make it wait.
+//!
+//! All background work shares one rate. The [pacer] computes that from the latency of requests, and
+//! this module adds the clock and the lock.
 
 mod pacer;
 
@@ -96,6 +99,7 @@ impl Pace {
 
         let (requests, delays) = self.delays.take();
         state.pacer.on_requests(requests, delays, now);
+        // A membership change has begun or ended, which alters the usual latency of requests.
         if std::mem::replace(&mut state.phase, phase) != phase {
             state.pacer.start_over(now);
         }

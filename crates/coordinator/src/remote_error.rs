@@ -1,4 +1,5 @@
-//! The error of a forwarded write, on its way back.
+//! The serializable form of an error. A node that has coordinated a forwarded write sends its error
+//! back to the forwarding node in this form.
 
 use dynamokv_ring::NodeId;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,10 @@
-//! The replica's side of reads and writes.
+//! The replica's side of reads and writes of *objects*: keys with their siblings. It wraps the
+//! generic replica of `replication`, and adds what the coordinator does to its own copy.
+//!
+//! A *dot* is the unique id of a write, and its *delta* the state that each replica *joins*
+//! (merges) into its own. An *owner* is one of the N replicas of a key. A *view* is this node's
+//! snapshot of the rings and the live members. `planted::is` switches on a deliberate bug, which
+//! tests must find.
 
 use std::sync::Arc;
 
@@ -163,6 +169,8 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         self.apply_ordered(key, value, context, &WriteOrder::default(), role, || Ok(()))
     }
 
+    /// As `apply`, with the rules that `order` adds. `check` runs under the key's lock, and may
+    /// refuse the write.
     pub(crate) fn apply_ordered<E: From<dynamokv_storage::Error>>(
         &self,
         key: &ObjectKey,

@@ -1,4 +1,8 @@
-//! Requests of clients and between replicas, and their answers.
+//! The requests that a coordinator takes from clients and sends to replicas, and their answers.
+//!
+//! A *state* is the siblings of a key with their causal context, and to *join* states is to merge
+//! them. A *dot* is the unique id of a write, and its *delta* the state that it produces. An
+//! *owner* is a replica of the key.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Interfaces of the coordinator to other nodes and to the hint log.
+//! The two traits that a node implements for its coordinator: `ReplicaTransport` for the calls to
+//! other nodes, and `HintSink` for the durable log of hints.
 
 use std::time::Duration;
 

@@ -1,13 +1,15 @@
 //! Writes of clients. One node *coordinates* each: it issues the write's *dot*, the unique name of
 //! the new value, stores the value, and sends it to the other replicas.
 //!
-//! An owner of the key coordinates the write itself ([`own`], [`apply`]). Any other node, or an
-//! owner that is full, [forwards](forward) it: each node that issues a dot enlarges the key's
-//! clock.
+//! An *owner* (replica) of the key coordinates the write itself ([`own`], [`apply`]). Any other
+//! node, or an owner that has no free space, [forwards](forward) it: each node that issues a dot
+//! enlarges the key's vector clock.
 //!
 //! Invariant: a write gets no dot after its deadline, or after a pause of this process. Its sender
 //! may have retried it elsewhere by then, and the late attempt could bring back a value that was
 //! since replaced or deleted.
+//!
+//! `planted::is` switches on a deliberate bug, which tests must find.
 
 mod apply;
 mod forward;
@@ -121,8 +123,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         request: Forwarded,
         write_options: WriteOptions,
     ) -> Result<PutReply, Error> {
-        // The fence is checked before the request: if the views differ, this node could reject for
-        // good what is valid, such as W after N has changed.
+        // The fence, which tells what the sender knows of the ring, is checked before the request:
+        // if the views differ, this node could reject for good what is valid, such as W after N has
+        // changed.
         let own = OwnWrites::begin(self, 1);
         let view = own.view();
         view.fence.admit(&request.fence, view.required)?;

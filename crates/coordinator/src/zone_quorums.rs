@@ -1,4 +1,7 @@
 //! Applies the [`ZoneQuorum`] of a keyspace to each request that does not give R or W as a number.
+//!
+//! A zone quorum is `local` or `each-zone`: a majority of the key's replicas in this node's zone,
+//! or in each zone.
 
 use std::sync::Arc;
 
@@ -76,6 +79,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         options
     }
 
+    /// Returns where zone quorums are looked up; `None` if the request has a number, which wins.
     fn names_for(&self, options: &Options) -> Option<&Arc<dyn ZoneQuorums>> {
         let names = self.shared.zone_quorums.get();
         names.filter(|_| options.quorum.is_none())

@@ -1,4 +1,8 @@
-//! Messages that are under way to one receiver.
+//! `Batch`: the messages that `Outbox::poll` hands out for one receiver. The caller sends them, and
+//! then *settles* the batch: it reports which were accepted.
+//!
+//! A batch holds a *lease*, the exclusive claim on its receiver. A *pass* is one sweep over the
+//! waiting messages of a receiver, batch by batch.
 
 use std::sync::{Arc, Mutex};
 
@@ -6,8 +10,8 @@ use crate::Message;
 use crate::lock::lock;
 use crate::queues::Pass;
 
-/// Receivers whose batches were dropped. Apart from the outbox, so that a drop never waits for the
-/// disk.
+/// Receivers whose batches were dropped. The list has a lock of its own, so that a drop never waits
+/// for the disk.
 pub(crate) type Dropped = Arc<Mutex<Vec<String>>>;
 
 /// Messages for one receiver, which gets no other batch while this one exists.
@@ -50,6 +54,7 @@ impl Lease {
         }
     }
 
+    /// Returns whether the lease is from the outbox that has this list.
     pub(crate) fn reports_to(&self, dropped: &Dropped) -> bool {
         self.dropped
             .as_ref()

@@ -1,4 +1,5 @@
-//! Settings of an outbox.
+//! Settings of an outbox, which keeps messages until their receivers accept them: the order of
+//! delivery, the limits, and the waits after failures.
 
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::Duration;
@@ -63,6 +64,7 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Returns the settings of the scheduler inside the outbox.
     pub(crate) fn delivery(&self) -> DeliveryConfig {
         // Without any wait, a loop that polls at one instant would get a refused message for ever.
         let least = Duration::from_micros(1);

@@ -1,4 +1,5 @@
-//! Delivery in one call, for programs that block while they send.
+//! Delivery in one call, for programs that block while they send. It is a loop over `Outbox::poll`,
+//! which hands out a batch of messages, and `Outbox::settle`, which deletes the accepted ones.
 
 use std::time::Instant;
 

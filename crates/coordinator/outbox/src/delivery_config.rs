@@ -1,4 +1,6 @@
-//! Settings of the scheduler.
+//! Settings of the `Scheduler`, which decides when each *target* (a receiver) gets its next batch
+//! of *items* (messages, or hints). A *pass* is one sweep over the items of a target. An item is
+//! *released* when its target has acknowledged it.
 
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::time::Duration;
@@ -30,6 +32,7 @@ pub struct DeliveryConfig {
 impl Default for DeliveryConfig {
     fn default() -> Self {
         Self {
+            // `MIN` is 1, so these are 128 items, 1 MiB, 4 targets and 10,000 items a second.
             batch_items: NonZeroUsize::MIN.saturating_add(127),
             batch_bytes: NonZeroUsize::MIN.saturating_add((1 << 20) - 1),
             targets_max: NonZeroUsize::MIN.saturating_add(3),

@@ -1,4 +1,4 @@
-//! The store in memory.
+//! The default store of an outbox, which keeps the messages in memory and so is not durable.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
-//! The outbox: queues and a store behind one lock.
+//! `Outbox`: keeps messages until their receivers accept them. The `Store` has the messages, and
+//! `Queues` has their ids and decides which receiver is due. One lock covers both.
+//!
+//! `poll` hands out a batch with a *lease*, the exclusive claim on its receiver. To *settle* the
+//! batch is to report which messages were accepted. A *pass* is one sweep over a receiver's
+//! messages, kept as the range of ids that it has yet to offer.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -138,6 +143,8 @@ impl<M, S: Store<M>> Outbox<M, S> {
             Err(error) => {
                 let receiver = lease.end();
                 match error {
+                    // This counts as a refusal of that one message, so that the later ones can pass
+                    // it if the order allows.
                     Error::Undecodable { id, .. } if pass.contains(&id) => {
                         state
                             .queues

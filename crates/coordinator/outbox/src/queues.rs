@@ -1,4 +1,8 @@
-//! The ids that wait for each receiver, and their schedule. No I/O.
+//! The ids of the messages that wait in an outbox for each receiver, and when each receiver is due.
+//! It does no I/O, and leaves turns and back-offs to the `Scheduler`.
+//!
+//! A *pass* is one sweep over the messages of a receiver, batch by batch. To *mark* a receiver is
+//! to tell the scheduler that it may have new messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -86,6 +90,7 @@ impl Queues {
     pub(crate) fn insert(&mut self, receiver: &str, id: u64) {
         let ids = self.ids.entry(receiver.to_owned()).or_default();
         self.total += usize::from(ids.insert(id));
+        // The scheduler forgets idle receivers, so the first message must announce its receiver.
         if ids.len() == 1 {
             self.retry_now(receiver);
         }
@@ -150,6 +155,7 @@ impl Queues {
         rest: Pass,
         now: Instant,
     ) {
+        // No message may pass a refused one, so the pass starts again after a back-off.
         if left > 0 && self.config.order == Order::InOrder {
             if released > 0 {
                 // A receiver that makes progress starts again at the shortest back-off.

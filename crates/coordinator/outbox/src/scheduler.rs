@@ -1,4 +1,8 @@
-//! Scheduler of delivery: which target gets its next batch, and when.
+//! Decides which *target* (a receiver) gets its next batch of *items* (messages, or hints), and
+//! when.
+//!
+//! A *pass* is one sweep over the items of a target, batch by batch. An item is *released* when its
+//! target has acknowledged it. A target is *marked* when it may have new items.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -78,7 +82,9 @@ struct TargetState<C> {
     failures: u32,
     /// Passes in a row that reached the end and released none of the items.
     stalls: u32,
+    /// Items that the present pass has released.
     released: usize,
+    /// Items that the present pass has offered, and that remain.
     left: usize,
 }
 
@@ -113,6 +119,8 @@ impl<C> TargetState<C> {
             (true, true) => self.stalls.max(1),
             (true, false) => self.stalls.saturating_add(1),
         };
+        // With nothing left, new items go at once, and otherwise the target is checked again later.
+        // Items that were refused wait for a back-off.
         self.due = match (self.left, self.marked) {
             (0, true) => None,
             (0, false) => Some(later(now, recheck)),

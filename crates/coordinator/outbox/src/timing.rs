@@ -1,4 +1,5 @@
-//! Rate limits and back-offs. The time is passed in.
+//! Exponential back-off and a rate limiter, for deliveries and retries. Neither reads a clock or
+//! sleeps: the caller passes the time in, and waits itself.
 
 #[cfg(test)]
 mod tests;

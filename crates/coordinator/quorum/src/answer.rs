@@ -1,4 +1,5 @@
-//! What the nodes answered to an operation, and which answers count.
+//! What each node answered to a quorum read or write, as results and errors report it, and the
+//! modes that decide which answers count. An *owner* is one of the N replicas of the key.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Errors of operations and of single replicas.
+//! The errors of a whole quorum read or write (`QuorumError`) and of the request to one replica
+//! (`ReplicaError`), and `ErrorKind`, the class that tells a caller whether to retry.
 
 use std::time::Duration;
 

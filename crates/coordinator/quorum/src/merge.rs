@@ -1,4 +1,5 @@
-//! Values that replicas can merge in any order.
+//! `Merge`, the trait of replicated values. A quorum read merges the copies that the replicas
+//! return, and repairs those that lack a part of the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 

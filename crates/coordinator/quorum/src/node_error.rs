@@ -2,6 +2,9 @@
 //!
 //! A new cause gets its name in `dynamokv-api` and travels as [`Error::Reported`], so that this
 //! crate does not grow with the product.
+//!
+//! An *owner* is a replica of the key. To *settle* a write to a linearizable key is to get its
+//! result, or the promise that it will never be applied.
 
 use std::time::Duration;
 

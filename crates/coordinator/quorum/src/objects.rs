@@ -1,4 +1,7 @@
 //! The keys and states of `dynamokv-storage`, as one instance of [`Key`], [`Merge`] and [`ReadOp`].
+//!
+//! A *state* is all that a replica stores for a key: its siblings and their causal context. The
+//! *join* of states is their merge. A copy is *marked* if the node holds it as a hint.
 
 use dynamokv_ring::{NodeId, Token};
 use dynamokv_storage::{ObjectKey, State, join_states};

@@ -1,4 +1,5 @@
-//! Plans of single operations: which nodes take part. Pure functions of a view and the request.
+//! Plans of single reads and writes: which nodes take part. They are pure functions of the request
+//! and a `View`, this node's snapshot of the rings and the live members.
 //!
 //! The *owners* of a key are the N nodes that the ring names for it. All other live members are its
 //! *fallbacks* ([`Fallbacks`]), in an order that the ring fixes, so that reads look for hints where
@@ -9,6 +10,8 @@
 //!
 //! Invariant: a write gets a plan only if the live nodes could make up W in every set. So a write
 //! without a plan has stored nothing, and fails as "not applied" instead of "unknown".
+//!
+//! `planted::is` switches on a deliberate bug, which tests must find.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -38,6 +41,7 @@ pub enum LocalRole {
 pub struct Fallbacks {
     /// `None` if the ranking was given.
     source: Option<RankingSource>,
+    /// Whether the coordinating node is ranked too.
     with_coordinator: bool,
     /// With `local`, those of this node's zone come first. With `each-zone`, each replaces only
     /// owners of its own zone.
@@ -124,6 +128,8 @@ impl Fallbacks {
     /// Returns whether the copy of a fallback may count in the owner set with this index.
     pub(crate) fn counts_in(&self, set: usize, node: NodeId) -> bool {
         let source = self.source.as_ref();
+        // Set 0 is that of the current ring. A copy on a joining node must not count there while
+        // the change can be aborted, since that node would then leave with it.
         set > 0 || source.is_none_or(|source| source.view.outlasts_abort(node))
     }
 

@@ -1,8 +1,9 @@
 //! A quorum write as a pure state machine: events in, actions out.
 //!
-//! Each owner of the key has a *slot*; during a membership change, these are the owners of both
-//! rings. One durable copy fills a slot: the owner's own, or that of a fallback, which holds it as
-//! a hint. A fallback's copy counts towards W only in a sloppy quorum (Dynamo, section 4.6).
+//! Each *owner* (replica) of the key has a *slot*; during a membership change, these are the owners
+//! of both rings, and those of one ring are a *set*. One durable copy fills a slot: the owner's
+//! own, or that of a fallback, which holds it as a hint. A fallback's copy counts towards W only in
+//! a sloppy quorum (Dynamo, section 4.6).
 //!
 //! 1. The write goes to every live owner, and to a fallback for each owner that is down.
 //! 2. A slot whose node fails or is slow gets the next fallback.
@@ -18,6 +19,8 @@
 //!
 //! Invariant: no node counts twice towards the W of a ring. A slot counts once, however many copies
 //! it has, and in each ring a node is asked for one slot only.
+//!
+//! `planted::is` switches on a deliberate bug, which tests must find.
 
 mod by_zone;
 mod slot;
@@ -322,6 +325,8 @@ impl PutOp {
             .fold(allowed, |free, request| free & !request.sets)
     }
 
+    /// Lets this node keep a hint for the owner of a slot, unless it is that owner or has such a
+    /// hint.
     fn keep_hint(&mut self, at: usize) {
         let slot = &mut self.slots[at];
         let local_hint = self.local == LocalRole::HoldsFor(slot.owner);
@@ -364,8 +369,10 @@ impl PutOp {
         (0..self.sets).all(|set| self.lacking(set, Request::is_copied) == 0)
     }
 
+    /// Returns whether some set cannot reach its W even if all open requests succeed.
     fn is_hopeless(&self) -> bool {
         (0..self.sets).any(|set| {
+            // A node that is still busy with the other set may stand in for this one afterwards.
             let may_follow = self.reusable().filter(|node| {
                 self.free_sets(*node) & Slot::bit(set) != 0
                     && self.requests_to(*node).any(Request::is_pending)

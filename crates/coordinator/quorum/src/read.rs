@@ -1,4 +1,5 @@
-//! A quorum read as a pure state machine: events in, actions out.
+//! A quorum read as a pure state machine: events in, actions out. An *owner* is one of the N
+//! replicas of the key.
 //!
 //! 1. It asks the first R *candidates*: the live owners, then the fallbacks if the read is sloppy,
 //!    then the owners that count as down. It asks one more whenever a node fails, has an answer
@@ -18,6 +19,8 @@
 //!
 //! Invariant: a successful read has merged the answers of at least R different nodes. A strict read
 //! with R + W > N therefore sees every acknowledged strict write.
+//!
+//! `planted::is` switches on a deliberate bug, which tests must find.
 
 use std::collections::VecDeque;
 
@@ -437,7 +440,8 @@ impl<V: Merge> ReadOp<V> {
         }
     }
 
-    /// Returns whether only full owners know the key so far, while another owner may know better.
+    /// Returns whether only owners that are out of free space have answered so far, while another
+    /// owner may have the writes that they have refused.
     fn rests_on_full_owners(&self) -> bool {
         if self.full_owners.is_empty() {
             return false;

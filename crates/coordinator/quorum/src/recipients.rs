@@ -1,4 +1,8 @@
-//! The nodes that get a copy which this node holds for others.
+//! Computes where hinted handoff must deliver a hint. That is usually the replica that it was kept
+//! for, its *target*, but a membership change may give the key other *owners* (replicas).
+//!
+//! `View` is this node's snapshot of the cluster. During a change it has two rings, the current and
+//! the next one, and a *write set* is the owners in one ring that gets writes.
 
 use dynamokv_ring::{NodeId, Token};
 

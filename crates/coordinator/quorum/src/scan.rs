@@ -1,8 +1,8 @@
 //! A quorum read of whole partitions as a pure state machine: events in, requests out.
 //!
-//! It asks the first R owners of each partition, and one more whenever a node fails or is slow (a
-//! hedge). A node gets one request for all partitions for which it is needed at that time. The
-//! caller merges the answers, so they may be of any type.
+//! It asks the first R *owners* (replicas) of each partition, and one more whenever a node fails or
+//! is slow (a hedge). A node gets one request, an *ask*, for all partitions for which it is needed
+//! at that time. The caller merges the answers, so they may be of any type.
 
 use std::collections::BTreeMap;
 
@@ -62,10 +62,12 @@ struct Partition {
 pub struct ScanOp<A> {
     partitions: Vec<Partition>,
     quorum: usize,
+    /// How often a node was reported slow. Each time allows one more open request for a partition.
     hedges: usize,
     leader: Option<NodeId>,
     /// Each request, and its result unless it is pending.
     asks: Vec<(ScanAsk, Option<Result<A, String>>)>,
+    /// The number of requests that `poll_ask` has returned.
     polled: usize,
 }
 
@@ -153,6 +155,7 @@ impl<A> ScanOp<A> {
         })
     }
 
+    /// Creates the requests that are needed now, one for each node.
     fn proceed(&mut self) {
         let mut numbers: BTreeMap<NodeId, usize> = BTreeMap::new();
         for at in 0..self.partitions.len() {

@@ -19,7 +19,7 @@ use dynamokv_ring::NodeId;
 const ROUND_TRIPS: u64 = 4;
 /// A sample moves the usual round trip by one part in this many of their difference.
 const SMOOTHING: u64 = 8;
-/// A peer is quiet for so many times `slow_after`. A circuit breaker opens sooner.
+/// A peer stays quiet for at most so many times `slow_after`. A circuit breaker opens sooner.
 const QUIET_LASTS: u32 = 5;
 /// The reads that may ask a further peer within one [`HEDGE_WINDOW`].
 const HEDGES_MAX: u32 = 500;
@@ -60,6 +60,7 @@ pub struct Silences {
 struct Peer {
     is_quiet: AtomicBool,
     quiet_until: AtomicU64,
+    /// When the peer has last answered, in nanoseconds since the `epoch`.
     heard: AtomicU64,
     /// For each [`Wait`]; 0 until the first answer.
     round_trips: [AtomicU64; KINDS],
@@ -141,8 +142,8 @@ impl Silences {
             return Some(due);
         }
 
-        // If no peer answers, the cause is more likely here. A sender that has asked nobody else
-        // cannot tell, and so may give up on one peer.
+        // If no peer answers, the cause is more likely at this sender. One that has asked no other
+        // peer cannot tell, and so may give up on one peer.
         let since = self.stored(self.silent_since(peer, asked));
         let others_answer = peers.values().any(|it| it.heard.load(Relaxed) > since);
         if self.has_quiet() && !others_answer {
@@ -173,7 +174,8 @@ impl Silences {
         asked.max(self.epoch + Duration::from_nanos(peer.heard.load(Relaxed)))
     }
 
-    /// A kind without a sample goes by the next slower one that has some.
+    /// Returns how long a peer may be silent. A kind of request without a sample goes by the next
+    /// slower one that has some.
     fn timeout(&self, peer: &Peer, wait: Wait) -> Duration {
         let kinds = peer.round_trips[wait as usize..].iter();
         let usual = kinds.map(|it| it.load(Relaxed)).find(|usual| *usual > 0);

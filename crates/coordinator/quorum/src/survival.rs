@@ -12,6 +12,8 @@
 //!
 //! A *site* is the number of replicas, live replicas and fallbacks that one zone has for a
 //! partition. The *spread* of a partition is the list of its sites.
+//!
+//! `planted::is` switches on a deliberate bug, which tests must find.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -201,6 +203,7 @@ impl<'a> Survival<'a> {
         let remains = |id: NodeId| self.live.contains_key(&id) && !is_lost(id);
         let remaining = members.iter().filter(|member| remains(member.id)).count();
         let lowest_remains = members.first().is_some_and(|lowest| remains(lowest.id));
+        // The member with the lowest id breaks the tie if exactly half remain.
         2 * remaining + usize::from(lowest_remains) <= members.len()
     }
 
@@ -252,6 +255,7 @@ impl<'a> Survival<'a> {
                 let left = changed(spread, site, |site| site.without(replicas, fallbacks));
                 self.requests(&left, self.live.len() - 1, rule)
             };
+            // The node is a replica of `own` partitions, and at most a fallback of the others.
             add(&mut total, effects(1, 0), own);
             add(&mut total, effects(0, 1), partitions - own);
         }

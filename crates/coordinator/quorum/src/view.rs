@@ -7,6 +7,9 @@
 //!
 //! Invariant: once writes go to both rings, a replica refuses senders that do not know of the
 //! change. Their writes would miss the new owners.
+//!
+//! An *owner* is a replica of a key. A change is *open* until it has finished or was aborted.
+//! `planted::is` switches on a deliberate bug, which tests must find.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -80,6 +83,7 @@ impl Fence {
         if self.cluster != theirs.cluster {
             return Err(Refusal::OtherCluster);
         }
+        // Equal numbers with different fingerprints mean that the two nodes disagree on the ring.
         let rings_differ = self.number == theirs.number && self.fingerprint != theirs.fingerprint;
         if progress(theirs.seen) < progress(required) || rings_differ {
             let (required, _) = progress(required);

@@ -3,6 +3,8 @@
 //! A *zone* is a group of nodes that can fail together, such as a rack or a site. The *owners* of a
 //! key are its N replicas. During a membership change a [`View`] has two rings, the current and the
 //! next one, and a write that goes to both has a W for each.
+//!
+//! `planted::is` switches on a deliberate bug, which tests must find.
 
 use std::fmt;
 use std::str::FromStr;

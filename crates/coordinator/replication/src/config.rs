@@ -1,4 +1,5 @@
-//! Settings of a coordinator, and of one request.
+//! Settings of the generic quorum coordinator (`Config`), and of one request (`Options`). An
+//! *owner* is one of the N replicas of a key.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -61,7 +62,8 @@ impl Config {
     #[doc(hidden)]
     pub const FAR_FACTOR: u32 = 3;
 
-    /// Returns the time between two looks at slow nodes. It is never zero, or a request would spin.
+    /// Returns the interval at which a request checks for slow nodes. It is never zero, or the
+    /// request would spin.
     pub(crate) fn tick(&self) -> Duration {
         self.slow_after.max(TICK_MIN)
     }
@@ -71,7 +73,8 @@ impl Config {
         self.slow_after.saturating_mul(2).min(self.timeout)
     }
 
-    /// Returns the least timeout whose end counts against a silent node of this zone or another.
+    /// Returns the least timeout after which the silence of a node is reported to the failure
+    /// detector. `is_near` tells whether the node is in this zone.
     pub(crate) fn suspicion_timeout_min(&self, is_near: bool) -> Duration {
         let factor = if is_near { 1 } else { Self::FAR_FACTOR };
         self.slow_after.saturating_mul(factor).min(self.timeout / 2)

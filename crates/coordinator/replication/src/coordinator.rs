@@ -1,5 +1,5 @@
-//! Runs the operations on tokio: connects the state machines with the transport, the store and the
-//! clock.
+//! The generic quorum coordinator. It runs the state machines of `dynamokv-quorum` on tokio, and
+//! connects them with the transport, the store and the clock.
 //!
 //! - [`mod@read`] and [`mod@write`] admit requests, and retry the [`attempts`] that find no quorum.
 //!   [`timed_read`] and [`write_attempt`] time one attempt; [`quorums`] finds its R or W.
@@ -7,7 +7,10 @@
 //! - [`scan`] and [`range`] read many keys, each with a loop of its own over [`calls`].
 //! - [`repairs`], [`delivery`] and [`rebalance`] bring replicas what they have missed.
 //!
-//! Invariant: each attempt runs under one view, and holds a [`DrainGuard`] for it.
+//! A *view* is this node's immutable snapshot of the rings and the live members.
+//!
+//! Invariant: each attempt runs under one view, and holds a [`DrainGuard`] for it, which makes the
+//! next stage of a membership change wait.
 
 mod attempts;
 mod calls;
@@ -168,6 +171,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         asked: Instant,
         deadline: Instant,
     ) {
+        // A timeout counts against the node only if it was long enough: one client with a short
+        // timeout must not make the node count as down for all.
         let may_be_timeout = match result {
             Err(ReplicaError::Lost(_)) => true,
             // The deadline may have passed in a queue of this node, or while it was connecting.

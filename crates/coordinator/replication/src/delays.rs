@@ -1,4 +1,5 @@
-//! The time that the requests of a node take. Background work yields when it grows.
+//! Sums up the latencies of a node's requests. The pacer of `dynamokv-coordinator` takes the sums,
+//! and slows background work when their mean grows.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

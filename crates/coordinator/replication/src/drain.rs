@@ -3,7 +3,8 @@
 //! A node may enter the next stage of a membership change only when none of its operations still
 //! follows the rules of the stage before.
 //!
-//! A *phase* is the number in a node's view that grows with each such stage.
+//! A *phase* is a number that grows with each such stage. It is part of the node's *view*, its
+//! snapshot of the rings and the live members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,6 +54,7 @@ impl Drain {
         loop {
             let ended = self.ended.notified();
             tokio::pin!(ended);
+            // Register before the check, so that an operation which ends in between wakes this.
             ended.as_mut().enable();
             if !self.has_any_before(phase) {
                 return;

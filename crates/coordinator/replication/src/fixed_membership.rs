@@ -1,4 +1,5 @@
-//! Members that do not change while a node runs.
+//! `FixedMembership`: the members of a cluster as a fixed list of names, for programs that use this
+//! crate without gossip. A *leaver* is a former member that still runs to hand over its data.
 
 use std::sync::Arc;
 
@@ -83,6 +84,7 @@ impl Membership for FixedMembership {
     fn report(&self, _: NodeId, _: bool) {}
 
     async fn catch_up(&self, _: NodeId, _: Fence) {
+        // The view never changes, so there is nothing to catch up with.
         std::future::pending().await
     }
 }

@@ -1,7 +1,8 @@
 //! The hints of a node: an outbox that keeps them durably, and an index in memory for reads.
 //!
-//! Hints that arrive while the disk is busy are written together (group commit). A hint is written
-//! as its merge with the earlier one for the same key and node, which is then withdrawn.
+//! Hints that arrive while the disk is busy are written together, as a *group* (group commit). A
+//! hint is *folded*: it is written as its merge with the earlier one for the same key and node,
+//! which is then withdrawn. To *settle* a batch is to delete its hints that were delivered.
 //!
 //! Invariant: the index has only values that have been durable. Otherwise a write could be
 //! acknowledged because of an earlier hint that a crash then loses.
@@ -26,6 +27,7 @@ type Caller = oneshot::Sender<Result<(), String>>;
 /// The hints that wait for other nodes.
 pub(crate) struct HintQueue<K, V> {
     pub(crate) outbox: Outbox<(K, V), AnyStore<K, V>>,
+    /// Wakes the task that delivers hints.
     pub(crate) added: Notify,
     hints_max: usize,
     unwritten: Mutex<BTreeMap<NodeId, BTreeMap<K, Unwritten<V>>>>,

@@ -1,4 +1,5 @@
-//! Hints for any store, in an outbox beside it.
+//! `Hinted` adds hinted handoff to any `Store`. It keeps the hints in an outbox, a durable queue
+//! beside the store, and merges them into the answers to reads.
 
 use std::sync::Arc;
 

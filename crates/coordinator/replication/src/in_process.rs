@@ -1,4 +1,4 @@
-//! A transport among the nodes of one process.
+//! A `Transport` that connects the nodes of one process by function calls, for tests and examples.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

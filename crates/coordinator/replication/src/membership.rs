@@ -1,4 +1,9 @@
-//! Interface of the coordinator to the members of the cluster.
+//! `Membership`: how the coordinator learns the members of the cluster, and tells the failure
+//! detector which of them answer.
+//!
+//! A *view* is this node's immutable snapshot of the rings and the live members. Its *fence* is the
+//! summary that each request carries, by which a replica refuses a sender whose view is stale. An
+//! *owner* is a replica of a key.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A store in memory.
+//! A replica's `Store` in memory, which is not durable. It can list its keys and keep the record of
+//! its ring, so it also serves a cluster whose members change.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,4 +1,8 @@
 //! Detects pauses of the process: it was stopped, its machine was suspended, or it got no CPU time.
+//!
+//! A task records a heartbeat at short intervals, and a long gap between two is a pause. Each pause
+//! begins a new *period*. Requests remember the period in which they arrived, so that a write from
+//! before a pause can be refused.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -88,7 +92,7 @@ impl PauseDetector {
         let gap = now.saturating_sub(self.last_beat.load(Ordering::Relaxed));
         let is_pause = gap > nanos(PAUSE);
 
-        // The new period keeps out what has waited during a pause.
+        // A pause counts as no lag, since the new period refuses what has waited during it.
         let lag = if is_lag(gap) && !is_pause { gap } else { 0 };
         self.last_gap.store(lag, Ordering::Relaxed);
 
@@ -207,9 +211,11 @@ const fn nanos(time: Duration) -> u64 {
     time.as_nanos() as u64
 }
 
+/// Interval between heartbeats.
 const BEAT: Duration = Duration::from_millis(250);
 /// Usual delay of a heartbeat on a busy machine.
 const SLACK: Duration = Duration::from_millis(50);
+/// Gap between heartbeats beyond which the process counts as paused.
 const PAUSE: Duration = Duration::from_millis(750);
 /// Time in which all connections that were made during a pause are accepted.
 const SETTLING: Duration = Duration::from_millis(100);

@@ -1,7 +1,9 @@
 //! The replica's side of reads and writes.
 //!
-//! A request is refused unless it is meant for this node and its [`Fence`] is recent enough. Any
-//! node may hold a hint, or be asked for one; all other requests need an owner.
+//! A request is refused unless it is meant for this node and its [`Fence`], which tells what the
+//! sender knows of the ring, is recent enough for this node's *view* of the cluster. Any node may
+//! hold a hint, or be asked for one; all other requests need an *owner*, one of the N replicas of
+//! the key.
 //!
 //! Invariant: a write is acknowledged only when it is durable, and no read is answered from a
 //! partition that this node is still recovering.
@@ -176,6 +178,7 @@ impl<S: Hints, M: Membership> Replica<S, M> {
     }
 }
 
+/// Checks that the request is meant for this node, and that its sender knows a recent ring.
 fn admit(view: &View, fence: &Fence, to: Option<NodeId>) -> Result<(), ReplicaError> {
     if to.is_some_and(|to| to != view.me) {
         let reason = format!("its address leads to the node {}; correct it", view.me);

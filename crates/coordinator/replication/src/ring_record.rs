@@ -1,4 +1,6 @@
-//! What a store remembers of the rings under which it was used.
+//! The record that a `Tracked` store saves beside its values: the ring for which it has all its
+//! keys, and the nodes that may have others. After a restart, the record tells whether the node
+//! must copy keys before it answers reads.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Interface of a replica to its own data.
+//! The traits by which a replica reaches its own data. A program implements `Store`, and `Listing`
+//! if the members can change. `Hints` adds the values that are held for other nodes.
 
 use std::error::Error;
 

@@ -8,6 +8,9 @@
 //! Invariants: only a complete store answers reads. A store takes writes only after each source has
 //! answered under this ring: a node that had not seen the ring would still count as complete after
 //! a return to the former one, and lack those writes.
+//!
+//! A *leaver* is a former member that still runs to hand over its data. `Coordinator::rebalance`
+//! does the copying.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -180,6 +183,8 @@ impl<S: Listing> Store for Tracked<S> {
         let sources = self.sources().await;
 
         let mut entries = self.store.list(request.after).await?;
+        // The cursor is taken before the filter, so that a page without a key for the sender still
+        // advances.
         let next = entries.last().map(|(key, _)| key.clone());
         entries.retain(|(key, _)| self.view.stores(request.owner, key.token()));
 

@@ -1,4 +1,6 @@
-//! Interface of the coordinator to other nodes, and the requests between them.
+//! `Transport`: the calls of a coordinator to other nodes, and their requests. Each request has a
+//! *fence*, which tells what its sender knows of the ring, so that a replica can refuse a stale
+//! sender.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

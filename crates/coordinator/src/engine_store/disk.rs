@@ -1,4 +1,5 @@
-//! Writes and syncs of the engine that both stores share.
+//! The storage engine as the stores of values and of hints share it. Writes are numbered, so that
+//! one sync serves all that came before it (group commit).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,6 +39,7 @@ impl Disk {
             return Ok(());
         }
 
+        // Read before the sync, which may not cover batches that are written while it runs.
         let written = self.written.load(Ordering::Acquire);
         *synced = match self.engine.sync() {
             Ok(()) => Ok(written),

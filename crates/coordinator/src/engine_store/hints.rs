@@ -1,4 +1,6 @@
-//! The hints of a node in an engine.
+//! Keeps a node's hints in a storage engine. It implements the `Store` of an outbox, the queue that
+//! delivers them: a message is a hint, and its receiver the node that has missed the write. The
+//! parent module describes the format.
 
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use serde::de::DeserializeOwned;
 
 use super::Disk;
 
+/// The key of the greatest id so far, which must outlast its hint so that no id is used twice.
 const LAST_ID: &[u8] = b"replication/last-hint";
 
 /// The [`Store`] of an outbox in an engine.
@@ -77,6 +80,7 @@ impl<M: Serialize + DeserializeOwned> Store<M> for HintStore {
             let stored = stored.map_err(Error::store)?.unwrap_or_default();
             match decode(&stored) {
                 Ok(body) => messages.push(Message::new(id, body)),
+                // The next read begins here, and reports the error.
                 Err(_) if !messages.is_empty() => break,
                 Err(cause) => return Err(Error::undecodable(receiver, id, cause)),
             }

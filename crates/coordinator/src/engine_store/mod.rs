@@ -70,8 +70,9 @@ pub fn open<K, V>(engine: Arc<dyn Engine>) -> Result<(ValueStore<K, V>, HintStor
     let disk = Arc::new(Disk::new(engine));
     let losses = disk.engine.losses();
     if disk.engine.lost_synced_writes() || !losses.is_empty() {
-        // Entries without a value fail each read and merge until they are deleted.
+        // Entries that have lost their value fail each read and merge until they are deleted.
         let mut batch = Batch::new();
+        // Without the record of its ring, the store counts as incomplete and is refilled.
         batch.delete(&Family::META, RING);
         for (family, key) in losses.into_iter().filter_map(|loss| loss.entry) {
             batch.delete(&family, key);

@@ -1,4 +1,6 @@
-//! The values of a node in an engine.
+//! Keeps a replica's values in a storage engine, for the generic coordinator in `replication`. A
+//! write reads the stored value, merges the new one into it, and stores the result. The parent
+//! module describes the format.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -48,6 +50,7 @@ impl<K, V> ValueStore<K, V> {
             .await
     }
 
+    /// Runs `work` on a blocking thread, while it holds the lock `turns`.
     async fn in_turn<R: Send + 'static>(
         &self,
         turns: &Arc<Mutex<()>>,

@@ -1,5 +1,5 @@
 //! The rate of a node's background work, as a pure state machine. It follows the delay of requests,
-//! as in section 6.5 of the Dynamo paper.
+//! as in section 6.5 of the Dynamo paper. The work proceeds in *steps*, and waits after each.
 //!
 //! Time is cut into *windows*. Those without work show the *usual* mean delay. After a window with
 //! work, the rate halves if the mean was clearly above that, and grows by a quarter otherwise. A
@@ -46,7 +46,7 @@ pub(super) struct Pacer {
     window: Window,
     /// The end of the last window with work.
     worked_at: Instant,
-    /// When the work so far is paid for.
+    /// When the rate allows the next step, given the work so far.
     free_at: Instant,
     /// For how long work has waited in all, and when it last did.
     held: Duration,
@@ -99,6 +99,7 @@ impl Pacer {
 
         let window = std::mem::replace(&mut self.window, Window::new(now));
         let requests_when_idle = REQUESTS_MIN as f64 * lasted.div_duration_f64(IDLE_AFTER);
+        // An idle node has no requests to protect, so its work has no limit.
         if (window.requests as f64) < requests_when_idle {
             self.rate = None;
             return;
@@ -132,7 +133,8 @@ impl Pacer {
         let usual = self.usual_delay.unwrap_or(mean);
         let rate = self.rate.unwrap_or(RATE_START);
 
-        // What remains at the least rate has another cause, and must not hold work back for ever.
+        // A delay that remains at the least rate has another cause, and must not hold work back for
+        // ever.
         let is_usual = !has_work || rate == RATE_MIN || mean < usual;
         self.usual_delay = Some(if is_usual {
             (usual * 3 + mean) / 4

@@ -7,7 +7,7 @@
 //! Invariant: attempts of one write pass this node one at a time, so a later one finds the earlier
 //! one in the cache.
 //!
-//! The parent module defines dots. The *delta* of a write is the state that it produces, which each
+//! A *dot* is the unique id of a write. Its *delta* is the state that it produces, which each
 //! replica merges into its own. A *mark* names the request of a value, so that replicas recognize
 //! two attempts of one write.
 

@@ -1,4 +1,4 @@
-//! Forwards a write to the owners of its key, until one of them has coordinated it.
+//! Forwards a write to the *owners* (replicas) of its key, until one of them has coordinated it.
 //!
 //! 1. The write goes to one live owner. If that fails or is silent, the next one gets the same
 //!    write, and after the last one this node coordinates it. It does not if all owners are full:
@@ -14,6 +14,9 @@
 //!
 //! Invariant: where the last writer wins, no attempt begins after the answer, since it would undo
 //! later writes. Each attempt has a deadline, and the answer waits for those of all open attempts.
+//!
+//! An attempt is *open* while its outcome is not known, and a *hedge* is a further attempt beside
+//! an open one. `planted::is` switches on a deliberate bug, which tests must find.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -261,6 +264,7 @@ struct Forwarding<'a, M, T, H> {
 
 impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
     async fn run(&mut self) -> Outcome {
+        // The error of an attempt that may have been applied takes precedence over any refusal.
         let mut uncertain = None;
         let mut refusal = Error::TooLate;
 
@@ -385,7 +389,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
                 .unwrap_or(u64::MAX)
                 .saturating_sub(now_ms);
 
-            // Marks disarm the late first attempt at a plain value, so it may take all its time.
+            // Marks make a late first attempt at a plain value harmless, so it may take all its
+            // time.
             if is_hedge || write_options.last_writer || crdt::is_element(&request.key) {
                 window_ms = window_ms.min(milliseconds(timeout));
             }

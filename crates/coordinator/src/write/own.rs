@@ -4,6 +4,9 @@
 //! [`OwnWrites::run`] then sends all of them to the other replicas while this node syncs once.
 //!
 //! Invariant: this node's copy counts towards W only after that sync.
+//!
+//! An *owner* is a replica of the key. The *delta* of a write is the state that the other replicas
+//! merge into theirs. `planted::is` switches on a deliberate bug, which tests must find.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -130,6 +133,7 @@ impl<'a, M: Membership, T: ReplicaTransport, H: HintSink> OwnWrites<'a, M, T, H>
                 self.role = role;
             }
 
+            // Writes that were forwarded or refused leave gaps in the indices.
             self.replies.resize_with(index, ReplyParts::default);
             self.replies.push(ReplyParts {
                 seen: applied.seen,

@@ -1,4 +1,5 @@
-//! The operations that change the disk. Tests make them fail.
+//! The operations by which the file store changes the disk. Writes, cuts, syncs and renames call
+//! `fault` first, through which tests make them fail.
 
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom, Write};

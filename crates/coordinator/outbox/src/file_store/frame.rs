@@ -1,4 +1,6 @@
-//! The bytes around records: the header of the file, and frames. Numbers are little-endian.
+//! The layout of the outbox's log file: its header, and the *frame* that gives each record a length
+//! and checksums. A *seal* after the last record shows that this record was synced, so that damage
+//! to it is not mistaken for a torn write. Numbers are little-endian.
 //!
 //! ```text
 //! file   = header frame* seal?
@@ -29,6 +31,7 @@ fn with_checksum(mut bytes: Vec<u8>, offset: u64) -> Vec<u8> {
     bytes
 }
 
+/// Returns the bytes without their trailing checksum; `None` if that does not match.
 fn checked(bytes: &[u8], offset: u64) -> Option<&[u8]> {
     let (bytes, checksum) = bytes.split_last_chunk()?;
     (xxh3_64_with_seed(bytes, offset).to_le_bytes() == *checksum).then_some(bytes)
@@ -79,6 +82,7 @@ impl Frame {
         }
     }
 
+    /// Returns whether `record` has the checksum of this frame.
     pub(super) fn holds(&self, record: &[u8]) -> bool {
         xxh3_64(record) == self.checksum
     }

@@ -1,4 +1,8 @@
-//! The index of the log: the extent (offset and length) of each stored message.
+//! The index of the outbox's log file: the *extent* (offset and length) of each stored message, by
+//! its id. It lives in memory, and is rebuilt from the log at each start.
+//!
+//! A *record* is one write to the log. It has either *entries*, one for each new message, or the
+//! ids of removed messages.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,11 @@
-//! One append-only file of records, and its index.
+//! The append-only file of the outbox's file store, and its index. A *record* is one write: new
+//! messages, or the ids of removed ones. Its *frame* has its length and checksums.
 //!
 //! Each record is synced before the next is written, so a crash can tear only the last one. After
-//! the sync comes a seal, which the next frame overwrites. A bad frame is therefore torn if no
-//! frame or seal follows it, and damaged otherwise.
+//! the sync comes a *seal*, an empty frame that the next frame overwrites. A bad frame is therefore
+//! torn if no frame or seal follows it, and damaged otherwise.
+//!
+//! A new or compacted log is written as a *draft* under another name, and then renamed.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -23,7 +26,8 @@ pub(super) struct Log {
     /// The offset after the last record.
     pub(super) end: u64,
     pub(super) index: Index,
-    /// The disk may differ from what is known here, so no write could be trusted.
+    /// Whether writes are refused after a failure. The disk may then differ from what is known
+    /// here.
     is_stopped: bool,
 }
 
@@ -156,7 +160,7 @@ impl Log {
         disk::write(&self.file, self.end, &bytes).map_err(failed_at(&self.path))
     }
 
-    /// Takes in the record whose frame is at the end.
+    /// Adds the record that begins at `end` to the index, and moves `end` past it.
     fn advance(&mut self, record: &[u8]) -> Result<(), Error> {
         let offset = self.end + FRAME_BYTES as u64;
         self.index

@@ -1,4 +1,8 @@
 //! The durable store of an outbox: an append-only log in a directory.
+//!
+//! A *record* is one write to the log, and an *entry* one message in it. The index in memory has
+//! the *extent* (offset and length) of each entry. A compaction writes the waiting messages to a
+//! *draft*, which then replaces the log.
 
 mod disk;
 mod frame;
@@ -70,6 +74,7 @@ impl FileStore {
             Log::draft(&draft, 0)?.publish(&path)?;
         }
         let log = Log::open(&path)?;
+        // A crash during a compaction may have left its draft.
         remove_if_present(&draft)?;
         Ok(Self {
             directory,

@@ -1,4 +1,5 @@
-//! The contents of a frame. Numbers are little-endian.
+//! The encoding of a *record*: one write to the outbox's log file, which appends or removes
+//! messages. The module `frame` adds the length and the checksums. Numbers are little-endian.
 //!
 //! ```text
 //! record = 1 entry*      messages were appended

@@ -1,8 +1,11 @@
 //! The conditions that a write with a [`ZoneQuorum`] must meet in addition to its W copies.
 //!
-//! An `each-zone` write needs a majority of the owners in each zone. A `local` write waits for the
-//! majority in the coordinator's zone while an owner there may still answer in time. The [parent
-//! module](super) defines slots. A *set* is the owners of the key in one ring.
+//! An `each-zone` write needs a majority of the *owners* (replicas) in each zone. A `local` write
+//! waits for the majority in the coordinator's zone while an owner there may still answer in time.
+//! A *slot* is the copy that one owner should have; see the [parent module](super). A *set* is the
+//! owners of the key in one ring.
+//!
+//! `planted::is` switches on a deliberate bug, which tests must find.
 
 use dynamokv_ring::{NodeId, Zone};
 #[cfg(feature = "planted-bugs")]

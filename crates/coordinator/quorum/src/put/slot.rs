@@ -1,7 +1,7 @@
 //! A slot of a write: the copy that one owner should have, and the requests that were sent for it.
 //!
-//! An *owner set* is the owners of the key in one ring. A write has two of them while a membership
-//! change sends writes to two rings with different owners.
+//! An *owner* is a replica of the key, and an *owner set* is the owners in one ring. A write has
+//! two sets while a membership change sends writes to two rings with different owners.
 
 use dynamokv_ring::NodeId;
 use smallvec::SmallVec;
@@ -24,6 +24,7 @@ pub(super) struct Slot {
     pub(super) is_late: bool,
 }
 
+/// The request to one node for the copy of a slot.
 #[derive(Debug, Clone)]
 pub(super) struct Request {
     pub(super) node: NodeId,

@@ -3,6 +3,9 @@
 //! If a peer has refused the view of this node, the request is retried once gossip has changed the
 //! view. If a live owner has failed, it is retried a few times, after a pause. Otherwise it fails.
 //! All attempts share one deadline.
+//!
+//! The *view* is this node's snapshot of the rings and the live members, and its *fence* the
+//! summary of it that each request carries. An *owner* is a replica of the key.
 
 use std::time::Duration;
 
@@ -16,10 +19,12 @@ use crate::{
     Answer, AnswerKind, Fence, Membership, OVERTAKEN, QuorumError, Refusal, ReplicaError, View,
 };
 
+/// The pauses before a retry after a live owner has failed.
 const PAUSES: Backoff = Backoff {
     min: Duration::from_millis(25),
     max: Duration::from_millis(200),
 };
+/// Most such retries of one request.
 const PAUSES_MAX: u32 = 4;
 
 /// An attempt that has found no quorum.

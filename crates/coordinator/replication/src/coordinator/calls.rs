@@ -1,4 +1,5 @@
-//! The calls that one scan has in progress.
+//! The calls to other nodes that one scan or range read has in progress: a small substitute for
+//! `FuturesUnordered` that also tells which nodes have not answered yet.
 
 use std::future::poll_fn;
 use std::task::Poll;

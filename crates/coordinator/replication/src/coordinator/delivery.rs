@@ -1,8 +1,8 @@
 //! Hinted handoff: sends the hints of a [`Hinted`] store to their nodes.
 //!
-//! One task takes the batches that are due from the outbox, and sends them. Hints for a node that
-//! no longer owns their key go to all present owners. The outbox decides when a node is tried
-//! again.
+//! One task takes the batches that are due from the outbox, sends them, and *settles* them: it
+//! deletes the hints that were accepted. Hints for a node that no longer owns their key go to all
+//! present replicas. The outbox decides when a node is tried again.
 //!
 //! Invariant: a hint is deleted only after each of its recipients has a durable copy. It may arrive
 //! twice, which merging makes harmless.
@@ -33,7 +33,8 @@ struct Answered<S: Store> {
 }
 
 impl<S: Store, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<Hinted<S>, M, T> {
-    /// Starts a node that takes its store for complete, and the task that delivers its hints.
+    /// Starts a node, and the task that delivers its hints. It does not check that the store has
+    /// all its keys.
     pub(crate) fn start(
         config: Config,
         membership: M,

@@ -1,5 +1,6 @@
-//! The event loop that runs a batch of reads, or of writes. Each operation has a *slot*, and all
-//! share one view and one timer. A *turn* of the loop has three steps:
+//! The event loop that runs a batch of reads, or of writes. Each operation has a *slot*, its place
+//! in the batch. All share one timer and one *view*, the snapshot of the rings and the live
+//! members. A *turn* of the loop has three steps:
 //!
 //! 1. Send each node one list with the requests that the operations have for it.
 //! 2. Pass the answers that have come to their operations, which may make further requests.
@@ -212,6 +213,7 @@ where
                 if driver.unfinished == 0 || timer.poll_unpin(context).is_pending() {
                     break;
                 }
+                // A timer that was set before the alarm is a check for quiet nodes.
                 let next = if timer.deadline() < alarm {
                     driver.check_silences(&sent).unwrap_or(alarm).min(alarm)
                 } else {
@@ -445,6 +447,7 @@ where
         self.effects
             .shared
             .suspect(self.effects.view, silent.clone());
+        // Silence counts as a slow answer, so that later reads prefer other nodes.
         for node in silent.filter(|_| O::WAIT == Wait::Read) {
             self.effects.shared.latencies.note(node, slow_after);
         }

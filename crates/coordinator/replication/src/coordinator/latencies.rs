@@ -1,8 +1,9 @@
 //! How fast the other nodes have answered reads, and which of them a read asks first.
 //!
-//! Each node has an estimate of its round trip. Among equally near owners, a read asks the slow
-//! ones last. They would then never be measured again, so once a second a read asks such a node in
-//! addition to its R: a *probe*. The order changes only the speed of a read, never its quorum.
+//! Each node has an estimate of its round trip. Among equally near *owners* (replicas of the key),
+//! a read asks the slow ones last. They would then never be measured again, so once a second a read
+//! asks such a node in addition to its R: a *probe*. The order changes only the speed of a read,
+//! never its quorum.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

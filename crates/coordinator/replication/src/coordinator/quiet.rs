@@ -1,4 +1,9 @@
-//! Notices [quiet](Silences) peers with the clock of the runtime, and asks them last.
+//! Notices [quiet](Silences) peers with the clock of the runtime, and orders the *owners*
+//! (replicas) of a key so that requests ask the unhealthy ones last.
+//!
+//! A peer is *quiet* if it owes an answer, and has sent nothing for a few of its usual round trips.
+//! It is *avoided* while its circuit breaker is open, and *full* if it refuses writes for lack of
+//! free space. A `local` request takes its quorum from this node's zone.
 
 use dynamokv_quorum::{ReadOp, Silences, Wait};
 use tokio::time::{Instant, sleep_until};
@@ -21,6 +26,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         match wait {
             _ if !is_answered(result) => silences.failed(node),
             Some(wait) if result.is_ok() => silences.answered(node, wait, asked.into_std(), now),
+            // An error, or a call without a usual round trip, only shows that the node answers.
             _ => silences.heard(node, now),
         }
     }

@@ -1,5 +1,10 @@
-//! R and W of a request, under the view with which it is carried out. A membership change can alter
-//! the number of copies while a request is retried.
+//! Finds and checks R and W of a request. They come from the request, or else from the membership
+//! or the configuration, and are a majority by default.
+//!
+//! They are found anew for each *view*, this node's snapshot of the rings, since a membership
+//! change can alter N while a request is retried. During such a change, writes go to two rings and
+//! have a W for each. A *zone quorum* (`local` or `each-zone`) depends on the zones of the key's
+//! replicas.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Ranges: scans within one token, whose nodes are asked and counted as those of a get.
+//! Quorum reads of a *range*: many entries that share one token, and so have the same replicas,
+//! such as the items of a key. The nodes are asked and counted as those of a get.
 //!
 //! The state machine of a get decides which nodes to ask and when R is reached. It learns only
 //! whether each answer is empty; the answers themselves go to the caller. Nothing is repaired.

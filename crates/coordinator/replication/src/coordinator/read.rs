@@ -1,4 +1,4 @@
-//! Reads: asks replicas until R have answered.
+//! Reads of single keys: asks the *owners* (replicas) of a key until R have answered.
 //!
 //! 1. A read is admitted, which fixes its deadline.
 //! 2. If this node is an owner, it reads its own copy first. The requests to the others carry the
@@ -6,6 +6,9 @@
 //! 3. The [driver](super::driver) runs the state machine of `dynamokv-quorum`, which decides the
 //!    answer and the repairs.
 //! 4. A read without a quorum leaves its batch, and may be [retried](super::attempts).
+//!
+//! A *view* is this node's snapshot of the rings and the live members. A *probe* is an extra
+//! request to a node that was slow, to measure it again.
 //!
 //! Invariant: an attempt has one view, and counts no answer to another attempt.
 

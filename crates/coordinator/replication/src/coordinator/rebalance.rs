@@ -1,4 +1,6 @@
-//! Fills a [`Tracked`] store from its sources. The module of that store has the invariants.
+//! Starts a node with a fixed list of members, and copies its keys to it after that list has
+//! changed or its store is new. A *source* is a present or former member that may have such keys.
+//! The module of [`Tracked`], the store that is filled, has the invariants.
 //!
 //! 1. Ask each source for a page, until that brings the name of no further source.
 //! 2. Allow writes, and copy all pages of each source.
@@ -88,6 +90,7 @@ impl<S: Listing, T: Transport<S::Key, S::Value>>
                 .collect();
 
             try_join_all(asked.iter().map(|source| self.reach(source))).await?;
+            // A page has named a further source, which must answer too before writes begin.
             if store.sources().await != sources {
                 continue;
             }

@@ -1,4 +1,5 @@
-//! Read repair: best effort with bounded concurrency. What is not repaired now, a later read finds.
+//! Sends read repairs: after a read, the replicas whose answers were stale get what they lack. This
+//! is best effort with bounded concurrency. What is not repaired now, a later read finds.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};

@@ -1,7 +1,9 @@
-//! Scans: asks the owners of partitions until R have answered for each.
+//! Scans, which read whole partitions: asks the *owners* (replicas) of each until R have answered.
 //!
 //! This module ranks the owners and makes the calls; [`ScanOp`] decides which owner is asked for
-//! which partitions. An attempt has one view, and is [retried](super::attempts) like that of a get.
+//! which partitions. An attempt has one *view*, the snapshot of the rings and the live members, and
+//! is [retried](super::attempts) like that of a get. A node is *avoided* while its circuit breaker
+//! is open, and *away* if it is avoided or down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,6 +57,7 @@ pub trait Scan: Sync {
 /// The rank of an owner among those that a scan may ask. The least is asked first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ScanRank {
+    /// Whether it is away, or is being refilled.
     is_unable: bool,
     is_other_zone: bool,
     is_quiet: bool,

@@ -1,4 +1,5 @@
-//! The state machine of a read with its clock: how long silent owners are waited for.
+//! Adds a clock to the state machine of a read, and decides how long the read waits for silent
+//! *owners* (replicas of the key).
 //!
 //! A read that may be degraded is *answerable* once fallbacks make up R. It still waits for its
 //! silent owners, whose answers are better, and checks after each `slow_after` whether to give up.
@@ -34,7 +35,7 @@ pub(super) struct TimedRead<V> {
 }
 
 impl<V: Merge> TimedRead<V> {
-    /// `full` are the [full owners](Shared::full_owners).
+    /// Starts the read. `full` are the [owners without free space](Shared::full_owners).
     pub(super) fn start(
         mut plan: ReadPlan,
         full: Vec<NodeId>,

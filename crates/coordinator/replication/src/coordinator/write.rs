@@ -8,6 +8,9 @@
 //! 4. A write without a quorum leaves its batch, and is [retried](super::attempts) with the same
 //!    value.
 //!
+//! A *view* is this node's snapshot of the rings and the live members. A *slot* is the place of a
+//! write in its batch. A *dot* is the unique id of a write, which only applying can issue.
+//!
 //! Invariant: once a value may have been stored anywhere, the only error is
 //! [`QuorumError::Unknown`].
 

@@ -3,6 +3,10 @@
 //! It carries out the actions of a [`PutOp`], and has two deadlines. At the caller's deadline it
 //! reports its outcome. At the deadline for the copies, which may be later, it writes a hint on
 //! this node for each owner that has neither a copy nor a fallback with one.
+//!
+//! An *owner* is a replica of the key. A *hedge* asks fallbacks in addition to nodes that are slow.
+//! A *view* is this node's snapshot of the rings and the live members, and its *fence* the summary
+//! of it that each request carries.
 
 use std::time::Duration;
 
@@ -204,9 +208,11 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         let deadline = (!is_answered).then_some(self.put.deadline);
         let has_time = |node| shared.is_merely_far(view, node, silent_for, deadline);
 
+        // Once the caller has its answer, one hedge is enough: the rest can become hints.
         let hedges_max = if is_answered { 1 } else { HEDGES_MAX };
         if self.hedges < hedges_max {
-            // The slots that are spared now may need all hedges later.
+            // A hedge that spares a far owner is not counted, since that owner may need all hedges
+            // later.
             let spares_any = self.op.on_slow_except(has_time);
             self.hedges += u8::from(!spares_any);
         } else if is_answered && self.put.is_given {
@@ -215,6 +221,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
             self.op.on_deadline();
         }
 
+        // Ask for another alarm only if it has something to do.
         refused_by.is_some() || self.put.is_given || self.hedges < hedges_max
     }
 
