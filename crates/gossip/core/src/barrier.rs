@@ -1,5 +1,10 @@
 //! Decides which absent nodes a stage of a membership change need not wait for.
 //!
+//! Each node passes these stages: `Announced`, `Double` (it writes to both rings), `Streamed` (it
+//! has the partitions that it gains), `ReadNew` (it reads from the next ring), `SingleNew` (it
+//! writes only there) and `Finished`. It enters one when the others have reached the one before.
+//! The *owners* of a partition are its replicas.
+//!
 //! An absent node is *excused* if the others are a majority of each ring's members. From `ReadNew`
 //! on, they must also be a majority of each moving partition's old and new owners. The stages before
 //! only add copies, so the partitions that have their owners are copied meanwhile, unless double
@@ -79,6 +84,8 @@ impl Barrier {
     pub(crate) fn excused(&self, stage: Stage, participants: &Participants) -> Nodes {
         let mut missing = self.behind(stage, participants);
         if stage == Stage::SingleNew && !missing.is_empty() {
+            // Writes may leave the old ring without a node only if all present nodes have sealed
+            // `ReadNew`.
             missing = &self.awaited(participants) - &participants.sealed;
             if !missing.is_subset(&participants.absent)
                 || !self.indispensable(stage, &missing, participants).is_empty()
@@ -127,6 +134,7 @@ impl Barrier {
     /// needs all its nodes that are not being removed.
     fn indispensable(&self, stage: Stage, missing: &Nodes, participants: &Participants) -> Nodes {
         let target = &self.change.target;
+        // A change of N waits for every node.
         if missing.is_empty() || target.replicas != self.current.replicas {
             return missing.clone();
         }
@@ -153,7 +161,8 @@ impl Barrier {
             |owners: &Nodes| owners.intersection(&present).count() * 2 > owners.len();
         for Move { old, new } in &self.moves {
             if stage >= Stage::ReadNew {
-                // The gaps of several changes must not add up.
+                // A node that still lacks data from an earlier change does not count either, so
+                // that the gaps of several changes do not add up.
                 let mut lacking = &(new - old) & &deferring;
                 if !lacking.is_empty() {
                     lacking.extend(&participants.refilling);

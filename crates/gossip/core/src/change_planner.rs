@@ -7,6 +7,9 @@
 //!
 //! Invariant: no change is planned while one is open, and none leads to an empty ring. Removals
 //! leave a majority of the current members, unless an operator overrides that.
+//!
+//! A change is *open* from its proposal until it has finished or was aborted. The *coming* ring is
+//! its target, or the current ring if none is open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -2,7 +2,9 @@
 //!
 //! Each stage is a barrier without a coordinator. Every node gossips a *mark*: the change, and its
 //! stage in it. A node enters a stage once the marks of all needed nodes show the stage before, or
-//! one of them has passed that barrier already.
+//! one of them has passed that barrier already. The *needed* nodes are the members of both rings
+//! that the change does not remove, and an *excused* node is one that is not waited for. The *duty*
+//! of a stage is what a node does before it enters it; `Stage` lists them.
 //!
 //! Invariant: nodes that wait for each other are at most one stage apart. So a node that finds itself
 //! further behind was excused or has lost its mark. It resumes one stage before the furthest node.
@@ -21,7 +23,7 @@ pub struct ChangeView {
     /// The latest stage of every node, as gossiped.
     pub marks: BTreeMap<NodeId, StageMark>,
     /// Nodes that no node waits for: their removal was requested while the change was open, and all
-    /// others have fenced them.
+    /// others have fenced them, that is, accept no open change from them any more.
     pub excused: BTreeSet<NodeId>,
 }
 

@@ -1,4 +1,7 @@
 //! The settings of gossip, with their defaults and limits.
+//!
+//! A *round* is the periodic step in which a node exchanges states with a few peers. *Phi* is the
+//! failure detector's measure of how unusual the silence of a node is.
 
 use std::time::Duration;
 
@@ -162,7 +165,8 @@ impl Config {
     }
 }
 
-/// Half of a message must hold a collection and the greatest item; the other half holds digests.
+/// Least limit for a message. Half of it must hold the greatest key-value and a *collection*, the
+/// list by which a node drops its deleted keys. The other half holds digests.
 pub(crate) const MESSAGE_BYTES_MIN: usize = 32 * 1024;
 const _: () =
     assert!(MESSAGE_BYTES_MIN / 2 > COLLECTION_BYTES_MAX + VALUE_BYTES_MAX + 8 * TEXT_BYTES_MAX);

@@ -1,4 +1,7 @@
 //! The failure detector: decides from the age of its heartbeats whether a node is down.
+//!
+//! A *heartbeat* is a counter that each node raises once a gossip round, and that other nodes pass
+//! on with its age. This file has the statistics for one peer; `gossip::liveness` acts on them.
 
 use std::time::Duration;
 
@@ -123,6 +126,7 @@ impl PeerLiveness {
 
     /// Records a failed request to the node.
     pub(crate) fn record_failure(&mut self, limits: &SuspicionLimits) {
+        // The count is capped, since each heartbeat takes back only one failure.
         let limit = limits.failures_to_suspect.saturating_mul(2);
         self.failures = self
             .failures
@@ -290,6 +294,7 @@ const LIMIT_MIN: u32 = 3;
 const LIMIT_MAX: u32 = 30;
 /// Deviations above the mean at which other nodes begin to ping.
 const DOUBT: f64 = 3.0;
+/// Stands for a time that is not known, or for an event that has never happened.
 const LONG_AGO: Duration = Duration::from_secs(300 * 24 * 3600);
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! The errors of gossip, and the reasons for which a node refuses a peer.
+//!
+//! A *generation* is the number of one run of a node, and a *heartbeat* a counter that it raises in
+//! each gossip round. If either goes back, the node runs on a stale copy of its data directory.
 
 use dynamokv_ring::NodeId;
 

@@ -1,4 +1,7 @@
 //! The events that gossip reports to the program that drives it.
+//!
+//! A *generation* is the number of one run of a node. A *round* is the periodic step in which a
+//! node exchanges states with a few peers.
 
 use std::time::Duration;
 

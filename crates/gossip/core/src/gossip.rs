@@ -1,5 +1,10 @@
 //! The gossip state machine: its state, and the calls of the program that drives it. Submodules
 //! hold the rounds, the message exchange and the failure detection.
+//!
+//! Each node publishes a *state*: its profile (address, status, weight, zone) and its key-values. A
+//! *generation* is the number of one run of a node, and a *version* counts the changes of its state
+//! in that run. In each periodic *round*, a node raises its *heartbeat*, a counter that shows that
+//! it lives, and starts exchanges with a few peers by a `Syn`.
 
 mod abort;
 mod absence;
@@ -122,6 +127,7 @@ pub struct Gossip {
     is_removed: bool,
     /// See [`set_silent`](Self::set_silent).
     silent: bool,
+    /// The greatest generation that an `Event::GenerationAhead` has reported.
     generation_reported: Option<u64>,
     /// The second address of a node id, and when it was last claimed.
     conflicts: BTreeMap<(NodeId, String), Timestamp>,
@@ -467,6 +473,7 @@ impl Gossip {
     /// the peer says that this node was removed, this node accepts that.
     pub fn refused(&mut self, address: &str, refusal: Refusal) {
         let refusal = match refusal {
+            // If each side has removed the other, they are two clusters now, and neither stops.
             Refusal::MemberLeft if self.has_removed(address) => Refusal::WrongClusterId,
             refusal => refusal,
         };
@@ -498,6 +505,7 @@ impl Gossip {
         }
     }
 
+    /// Moves the time of the state machine forward to `now`, and never back.
     fn advance(&mut self, now: Instant) {
         let before = self.timestamp();
         self.now = self.now.max(now);
@@ -540,6 +548,7 @@ impl Gossip {
     }
 
     fn chance(&mut self, probability: f64) -> bool {
+        // 53 random bits fill the mantissa of a number in [0, 1).
         let unit = (self.rng.next_u64() >> 11) as f64 / (1u64 << 53) as f64;
         unit < probability
     }

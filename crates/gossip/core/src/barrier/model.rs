@@ -1,8 +1,14 @@
-//! Every interleaving of a change that moves one partition, with one write and a later read.
+//! A model check of the rules by which a membership change goes on without absent nodes. It
+//! explores every interleaving of a change that moves one partition, with one write and a later
+//! read.
 //!
 //! Each node takes all that are behind for absent, which is the worst that a failure detector can
 //! say. The requests come from a member that no stage waits for, so they follow any stage that a
 //! node has reached. A write reaches its replicas one by one, at any time.
+//!
+//! The parent module defines the stages. An *owner* is a replica of the partition. A node *seals*
+//! its stage by refusing senders that are too far behind, and *defers* by putting off the copying
+//! of what it gains. A new owner that has missed its transfer *refills* from the others.
 
 mod abort;
 
@@ -21,10 +27,12 @@ type HashSet<T> = std::collections::HashSet<T, FixedState>;
 type Set = u8;
 
 const OWNERS_MAX: usize = 5;
+/// The owners before the change: the nodes 0, 1 and 2.
 const OLD: Set = 0b00111;
 /// The member that sends the requests, and owns nothing.
 const SENDER: u64 = 7;
 
+/// A safety rule. The tests break each in turn, to show that a read can then miss the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     SourceSeals,
@@ -51,11 +59,14 @@ struct State {
     sources: [Set; OWNERS_MAX],
     /// The new owners that have missed the transfer, and not refilled yet.
     refilling: Set,
+    /// The owners that have acknowledged the write.
     acknowledged: Set,
+    /// The owners that have the write, also by a copy or a refill.
     has_write: Set,
 }
 
 struct Model {
+    /// The owners after the change.
     new: Set,
     /// The stage by which the write is routed.
     written_at: Option<Stage>,
@@ -87,6 +98,7 @@ impl Progress {
         self.stages.into_iter().max().flatten()
     }
 
+    /// Returns whether `node` serves a request from a sender at this stage.
     fn admits(&self, node: usize, sender: Option<Stage>) -> bool {
         let oldest = Stage::oldest_admitted(self.stages[node], self.sealed >> node & 1 == 1);
         oldest.is_none_or(|oldest| sender.is_some_and(|sender| sender.lag() <= oldest.lag()))
@@ -195,6 +207,7 @@ impl Model {
         Some(state)
     }
 
+    /// Copies the partition from an old owner to a new one; `None` if that is not possible now.
     fn copy(&self, mut state: State, source: usize, node: usize) -> Option<State> {
         let stages = state.progress.stages;
         let is_due = OLD >> node & 1 == 0 && stages[node] == Some(Stage::Double);
@@ -297,6 +310,7 @@ impl Model {
 fn models(broken: Option<Rule>) -> impl Iterator<Item = Model> {
     let routes = [Stage::Announced, Stage::Double, Stage::SingleNew];
     let of_owners = move |new| routes.map(|stage| Model::new(new, Some(stage), broken));
+    // Node 3 replaces node 2, or the nodes 3 and 4 replace 1 and 2.
     [0b01011, 0b11001].into_iter().flat_map(of_owners)
 }
 

@@ -2,6 +2,10 @@
 //!
 //! The program decides both by consensus. Section 0015 of `docs/internals/decisions.md` has the
 //! rules.
+//!
+//! A *request* is a node's wish to join, leave or change, which the planner turns into the next
+//! change. It is *held* while the planner must leave it out. A removed member is *vacant* while it
+//! waits for a replacement.
 
 use std::collections::{BTreeMap, BTreeSet};
 

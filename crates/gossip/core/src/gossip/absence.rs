@@ -1,7 +1,11 @@
 //! Lets a membership change go on without absent nodes, by the rules of [`Barrier`].
 //!
-//! That is only for a change that the program has *chosen* by consensus. The rule that the lowest
-//! id wins needs all members.
+//! That is only for a change that the program has *chosen* by consensus. Without consensus, the
+//! proposer with the lowest id wins among competing changes, and that rule needs all members.
+//!
+//! At the stage `ReadNew` a node reads from the next ring. It *seals* that stage by refusing
+//! senders that still read from the old one. A node without free space *defers* the copying of the
+//! partitions that it gains. The module `barrier` lists all stages.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +29,7 @@ impl Gossip {
             return;
         };
         let is_open = ring_state == chosen;
+        // There is nothing to do if it is chosen already, or too late to leave a rival change.
         let is_settled = if is_open {
             self.is_chosen()
         } else {

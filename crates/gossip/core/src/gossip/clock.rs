@@ -1,4 +1,8 @@
 //! Compares the wall clock of this node with those of the other members.
+//!
+//! Each gossip message carries its sender's wall clock. The comparison ignores the time in transit,
+//! and tells only whether this node's clock agrees with most others. The module `cluster_time`
+//! computes exact bounds from round trips.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;

@@ -130,6 +130,7 @@ fn time_of(own: Bounds, others: impl Iterator<Item = Bounds>) -> ClusterTime {
         let (_, middle, _) = clocks.select_nth_unstable_by_key((heard - 1) / 2, bound);
         bound(middle)
     };
+    // The true median lies between the medians of the lower and of the upper bounds.
     let low = median(|clock| clock.low);
     let high = median(|clock| clock.high);
     let now = if own.low <= high && low <= own.high {
@@ -137,6 +138,7 @@ fn time_of(own: Bounds, others: impl Iterator<Item = Bounds>) -> ClusterTime {
     } else {
         low.midpoint(high)
     };
+    // Any majority of the clocks gives valid bounds, and the nearest ones give narrow bounds.
     clocks.sort_by_key(|clock| now.abs_diff(clock.low).max(now.abs_diff(clock.high)));
     let majority = clocks.iter().take(heard / 2 + 1);
     let (earliest, latest) = majority.fold((now, now), |(earliest, latest), clock| {

@@ -1,9 +1,10 @@
 //! Finds the nodes of which this node and a peer know different versions, and what to request from
 //! the peer.
 //!
-//! A *view* is all that one node knows of the nodes. It is ordered by the hashes of their ids. A
-//! *span* is a range of these hashes, and the *buckets* are equal spans that cover all of them. A
-//! *digest* has the generation and version that are known of one node.
+//! A *view* is all that one node knows of the nodes. It is ordered by the hashes of their ids, here
+//! called *keys*. A *span* is a range of these hashes, and the *buckets* are equal spans that cover
+//! all of them. A *digest* has the generation (the number of a run) and the version of the state
+//! that are known of one node.
 
 use dynamokv_ring::NodeId;
 
@@ -40,6 +41,8 @@ impl Gossip {
         let mut left = budget;
         for bucket in different {
             let span = buckets.span(bucket);
+            // The first bucket is cut to the budget if need be, so that each exchange makes
+            // progress.
             let (span, known) = if digests.is_empty() {
                 self.window(span, left)
             } else {

@@ -1,5 +1,6 @@
-//! Remembers the result of the latest exchange with each address. It shows which seeds do not
-//! respond, and which nodes can be heard but not reached.
+//! Remembers the result of the latest gossip exchange that this node started with each address. It
+//! shows which seeds do not respond, which nodes can be heard but not reached, and whether this
+//! node may create a new cluster.
 
 use super::Gossip;
 use crate::{Event, Header, Message};

@@ -4,7 +4,10 @@
 //! bucket. The `SynAck` has the versions of the nodes in the buckets that differ. The `Ack` has the
 //! states that the peer lacks, and asks for those that the sender lacks, which a last `Ack` brings.
 //!
-//! [`compare`](super::compare) defines views and buckets.
+//! A *view* is all that one node knows of the nodes, and a *bucket* the part of it for one range of
+//! hashed ids; see [`compare`](super::compare). A *digest* has the version that is known of one
+//! node, and a *delta* the changes after a version. A *generation* is the number of one run of a
+//! node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

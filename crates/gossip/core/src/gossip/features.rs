@@ -3,7 +3,7 @@
 //! Each node gossips the features that it supports. One that lacks the required feature is
 //! *outdated*: it counts as down, its gossip is refused, and it gets none.
 //!
-//! Invariant: that holds for one generation of the node, so its next start is heard again.
+//! Invariant: that holds for one *generation* (run) of the node, so its next start is heard again.
 
 use dynamokv_ring::NodeId;
 

@@ -1,4 +1,5 @@
-//! Forgets dead nodes outside the rings, and deleted keys.
+//! Removes from gossip the dead nodes that are in no ring, and the tombstones of the keys that this
+//! node has deleted from its gossiped state. A periodic *sweep* does the latter.
 //!
 //! A forgotten node leaves no tombstone. Instead, the state of a silent node travels with the length
 //! of its silence. So all nodes forget it at the same moment, those that learned of it late too, and
@@ -236,6 +237,7 @@ pub(super) fn take_silence(kv: &mut Vec<(String, Versioned)>) -> Duration {
 }
 
 const ADDRESSES_MAX: usize = 64;
+/// Default silence after which a node is forgotten.
 const AFTER: Duration = Duration::from_secs(24 * 3600);
 const AFTER_INTERVALS_MIN: u32 = 64;
 /// Intervals by which two nodes may differ in how long they find a third one silent.

@@ -2,6 +2,10 @@
 //!
 //! A message has three bytes for each node: the low 16 bits of its heartbeat, and the age of that.
 //! It has no ids, so the receiver can use only the buckets in which both sides know the same nodes.
+//!
+//! A *bucket* is a range of the hashes of node ids. A *generation* is the number of one run of a
+//! node. A node may count its heartbeats across restarts, so that a smaller one reveals a stale
+//! data directory.
 
 use std::time::Duration;
 

@@ -3,8 +3,10 @@
 //! With the old N, the remaining nodes may have to store far more, and a removal cannot be taken
 //! back. N cannot be lowered first either, since that waits for the dead nodes.
 //!
-//! The request travels under [`KEY_JOINT_REMOVAL`]. Each node sets that key before it repeats the
-//! removals, and gossip delivers keys in that order.
+//! The request travels under the gossiped key [`KEY_JOINT_REMOVAL`]. Each node that sees it
+//! *repeats* it in its own state. It sets that key before it repeats the removals, and gossip
+//! delivers keys in that order. By repeating a removal, a node *fences* the dead one: see
+//! `removal`.
 //!
 //! Invariant: a node that knows of such a removal plans no change without its N.
 

@@ -1,4 +1,8 @@
 //! Decides which nodes are live. This is a local and temporary opinion.
+//!
+//! A peer is down at once if several requests to it have failed, or if it is *excluded*: about to
+//! stop, or of too old a release. One whose heartbeats are overdue is first *suspected* and probed
+//! through other nodes (`probing`). The module `detector` measures the silence as *phi*.
 
 use std::time::{Duration, Instant};
 
@@ -92,6 +96,7 @@ impl Gossip {
             let dead = liveness.excluded
                 || liveness.is_failing(&limits)
                 || liveness.is_silent(now, &limits);
+            // The recorded state contradicts the detector.
             if dead == liveness.live {
                 changed.push(row.id);
             } else if liveness.live && liveness.is_nearly_suspect(now, &limits) {
@@ -118,6 +123,7 @@ impl Gossip {
         let live = if liveness.excluded || liveness.is_failing(&limits) {
             false
         } else if liveness.is_silent(now, &limits) {
+            // A silent node stays live until the probes of it have had their time.
             liveness.live && !self.suspect_until_timeout(id)
         } else {
             self.clear_suspicion(id);

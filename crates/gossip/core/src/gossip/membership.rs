@@ -3,7 +3,9 @@
 //!
 //! Peers exchange a digest of their ring state. A node whose ring state may be new to its peer
 //! sends it whole, in parts if it exceeds a message. The receiver merges it by
-//! [`RingState::adopt`]. Each node's stage in the open change travels as one of its gossip keys.
+//! [`RingState::adopt`]. Each node's *mark*, its stage in the change that is in progress (*open*),
+//! travels as one of its gossip keys. A *joint removal* removes dead nodes and sets N in one
+//! change. A *held* request is one that the planner must leave out for now.
 //!
 //! Invariant: a gossiped stage counts only for the exact change that its node has saved. It is
 //! withdrawn when that change loses, and ignored for a *namesake*: another change with the same id,

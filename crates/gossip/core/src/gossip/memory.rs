@@ -1,5 +1,9 @@
 //! What this node remembers of the others across its own restart. The other nodes detect a stale
 //! data directory by what they remember, so a restart of all of them at once must not lose it.
+//!
+//! A *generation* is the number of one run of a node, and a *heartbeat* a counter that it raises in
+//! each gossip round. A node whose numbers have gone back is refused. A remembered node is *unmet*
+//! until it is heard from in this run.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

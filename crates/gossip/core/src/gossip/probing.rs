@@ -123,6 +123,7 @@ impl Gossip {
                 header: self.header(),
                 target: id,
             };
+            // One more is drawn, since the suspected node may be among them.
             for helper in self.random_peers(true, self.config.probe_helpers + 1) {
                 if helper != id {
                     self.send_to(helper, Message::Probe(target.clone()));
@@ -218,6 +219,7 @@ impl Gossip {
         if let Some(row) = self.nodes.get_mut(target) {
             row.liveness.record_indirect_ack(now);
         }
+        // Others reach the node that this one suspects, so the fault may be here.
         if self.probing.suspects(target) {
             self.probing.local_health = (self.probing.local_health + 1).min(LOCAL_HEALTH_MAX);
         }

@@ -1,7 +1,9 @@
 //! Reconciliation (scuttlebutt): builds the deltas that a peer lacks, and applies received ones.
 //!
 //! A *delta* has the changes of one node's state after the version `since`, up to `upto`. A
-//! *generation* is one run of a node, and versions count within it.
+//! *generation* is one run of a node, and versions count within it. A *digest* has the generation
+//! and version that a peer knows of a node. A state consists of a *profile* (address, status,
+//! weight, zone) and key-values.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

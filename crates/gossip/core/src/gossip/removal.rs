@@ -8,6 +8,9 @@
 //!
 //! Invariant: unless an operator overrides it, removals are granted only while a majority of the
 //! members remains. So the two sides of a network partition never remove each other.
+//!
+//! A change is *open* while it is in progress, and its *needed* nodes are the members of both rings
+//! that it does not remove. The *owners* of a partition are its replicas.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -171,6 +174,7 @@ impl Gossip {
         rings.into_iter().flatten().collect()
     }
 
+    /// Returns the *learners*: the nodes that gossip that they may still lack data.
     fn learners(&self) -> BTreeSet<NodeId> {
         let learners = self
             .members()

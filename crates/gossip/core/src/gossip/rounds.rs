@@ -1,4 +1,8 @@
 //! Gossip rounds: which nodes to contact, and when.
+//!
+//! In each periodic *round*, this node starts an *exchange* of states with a few peers. Its first
+//! message, the `Syn`, has hashes of what this node knows, and its heartbeats; the module
+//! `exchange` handles the rest. A *seed* is a configured address at which a member is expected.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -118,6 +122,7 @@ impl Gossip {
             .map(|row| row.id)
             .collect();
         let count = count.min(ids.len());
+        // A partial Fisher-Yates shuffle draws the first `count`.
         for index in 0..count {
             let other = index + self.random_below(ids.len() - index);
             ids.swap(index, other);
@@ -126,7 +131,8 @@ impl Gossip {
         ids
     }
 
-    /// All live nodes together contact each down node about once a round.
+    /// Returns a node that is down, with such a probability that all live nodes together contact
+    /// each down node about once a round.
     fn down_peer(&mut self) -> Vec<NodeId> {
         let live = self.live_count();
         let down = self.nodes.len() - live;

@@ -1,4 +1,6 @@
-//! Adds the decision to the model: the change is committed, or aborted and tried again.
+//! Extends the model check of a membership change in the parent module by the decision: the change
+//! is committed, or aborted and tried again. The *joiner* replaces one of three old *owners*
+//! (replicas). A `Set` has a bit for each node.
 //!
 //! Rival proposers ask the old owners for commit and for abort, and each owner grants one of them.
 //! That stands for the catalog's Paxos. Nodes learn of an abort one by one, and restart at any
@@ -7,6 +9,7 @@
 
 use super::*;
 
+/// The owners after the change: the joiner replaces node 2.
 const NEW: Set = 0b01011;
 const JOINER: usize = 3;
 /// A member of the old ring that owns nothing.
@@ -14,6 +17,7 @@ const FALLBACK: usize = 4;
 /// The owner for which a hint may be left.
 const TARGET: usize = 2;
 
+/// A safety rule. The tests break each in turn, to show that a check then fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AbortRule {
     MajorityDecides,
@@ -25,6 +29,7 @@ enum AbortRule {
     GainsLapse,
 }
 
+/// One state of the search: that of the parent model, with the votes and the progress of an abort.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Run {
     state: State,
@@ -89,7 +94,8 @@ impl AbortModel {
         (node != JOINER && is_proposed && !has_voted).then_some(run)
     }
 
-    /// A start assumes that the stage was sealed.
+    /// Restarts a node. It cannot know whether it has *sealed* its stage, that is, begun to refuse
+    /// senders that are too far behind, and so assumes that it has.
     fn restart(&self, mut run: Run, node: usize) -> Option<Run> {
         let is_source = node != JOINER && run.state.progress.stages[node] == Some(Stage::Double);
         run.state.progress.sealed |= Set::from(is_source) << node;
@@ -99,7 +105,8 @@ impl AbortModel {
         Some(run)
     }
 
-    /// The joiner comes back empty, which is the worst case for the write.
+    /// Returns a node to the old ring after an abort. The joiner comes back empty, which is the
+    /// worst case for the write.
     fn go_back(&self, mut run: Run, node: usize) -> Option<Run> {
         run.back |= 1 << node;
         run.state.has_write &= !(Set::from(node == JOINER) << node);
