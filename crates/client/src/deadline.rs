@@ -90,8 +90,8 @@ impl Deadlines {
             Some(clock_ms) => clock_ms.saturating_add(least_ms(timeout)),
             None => clock.at(end),
         };
-        // One millisecond less, since clocks are read in whole ones. Without a reading it is 1, which
-        // the node refuses with its clock: 0 would mean no deadline.
+        // One millisecond less, since clocks are read in whole ones. Without a reading it is 1,
+        // which the node refuses with its clock: most writes would ignore the deadline 0.
         let own_ms = end_ms.saturating_sub(1).max(1);
         own_ms.min(self.caller_ms.unwrap_or(u64::MAX))
     }

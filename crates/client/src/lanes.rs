@@ -251,7 +251,7 @@ const QUEUE_MAX: usize = 4_096;
 const IDLE: Duration = Duration::from_secs(1);
 /// Messages that may wait for the transport of one stream.
 pub(crate) const MESSAGES_MAX: usize = 4;
-/// Most operations in one message.
+/// Greatest number of operations in one message.
 pub(crate) const OPERATIONS_MAX: usize = 128;
 /// Size in bytes at which a message is sent. Nodes accept 8 MiB, and more if values may be larger.
 pub(crate) const MESSAGE_BYTES: usize = 256 << 10;

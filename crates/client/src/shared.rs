@@ -45,7 +45,8 @@ pub(crate) struct Shared<T> {
     pub(crate) stale: Arc<Notify>,
     /// The task that refreshes the topology. It is aborted with the last handle.
     refresher: Mutex<Option<AbortHandle>>,
-    /// The source of automatic idempotency keys, each of which has a *slot* while its write runs.
+    /// The source of automatic idempotency keys. A key names a reusable *slot* and a sequence
+    /// number, so that a linearizable key need only remember the last answer of each slot.
     pub(crate) slots: Slots,
     /// The estimate of the clock of the cluster, for the deadlines of writes.
     pub(crate) clock: ClusterClock,

@@ -70,5 +70,5 @@ pub(crate) fn fits_a_stream(call: &pb::Call) -> bool {
 const CALLS_MIN: usize = 4;
 /// Most data of a request or response that shares a stream.
 const BYTES_MAX: usize = 64 << 10;
-/// Most operations on the shared stream to a node. The node works on 256 of a stream at a time.
+/// Greatest number of operations on the shared stream to a node, which works on 256 at a time.
 pub(crate) const SHARED_MAX: usize = 192;

@@ -1,8 +1,7 @@
 //! Timeouts that begin again whenever bytes move. How long a message takes depends on its size and
 //! on the link, so no fixed time suits all.
 //!
-//! They are for background calls between nodes. `planted::is` switches on a deliberate bug, which
-//! tests must find.
+//! `planted::is` switches on a deliberate bug, which tests must find.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -32,8 +32,8 @@ use crate::transport::{AttemptError, Cause, Transport};
 
 /// Interval at which a lane has its node probed, and ends if it has no watch.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// Most lanes of a client: half of the streams of one connection, so that a gateway keeps some for
-/// other calls.
+/// Greatest number of lanes: half of the streams of one connection, so that a gateway keeps some
+/// for other calls.
 const LANES_MAX: usize = 2_048;
 
 type Answer = Result<pb::Reply, AttemptError>;

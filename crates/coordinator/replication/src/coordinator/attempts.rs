@@ -24,11 +24,12 @@ const PAUSES: Backoff = Backoff {
     min: Duration::from_millis(25),
     max: Duration::from_millis(200),
 };
-/// Most such retries of one request.
+/// Greatest number of such retries of one request.
 const PAUSES_MAX: u32 = 4;
 
 /// An attempt that has found no quorum.
 pub(super) struct Miss {
+    /// The quorum that was missed: R or W.
     pub(super) needed: usize,
     pub(super) answers: Vec<Answer>,
     /// A peer with a newer view.
