@@ -1,4 +1,5 @@
-//! A named node that gossips over UDP.
+//! Service discovery, the simplest use of this crate: a named node that finds its peers by gossip
+//! over UDP, and shares key-values with them.
 
 mod builder;
 
@@ -19,6 +20,8 @@ pub struct Discovery {
     /// The seeds, without this node.
     seeds: Vec<String>,
     gossiping: JoinHandle<()>,
+    /// The task that raises this node's generation if peers know a greater one from an earlier
+    /// start.
     renewing: JoinHandle<()>,
 }
 
@@ -44,6 +47,7 @@ impl Discovery {
         let value = value.into();
         let changed = self.handle.with(|gossip| {
             let own = gossip.local();
+            // Only a new key can exceed the limit. Changing or deleting one is always allowed.
             let given = own.entries().count() + 1;
             if given > KEYS_MAX && !value.is_empty() && own.value(&key).is_none() {
                 return Err(Error::TooLong {

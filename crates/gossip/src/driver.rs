@@ -1,4 +1,5 @@
-//! Runs the gossip state machine on tokio.
+//! Runs the gossip state machine, which does no I/O, on tokio. One task starts the periodic rounds
+//! of exchanges, and serves the messages that the transport receives.
 
 mod handle;
 mod metrics;
@@ -37,6 +38,7 @@ pub async fn run<T: GossipTransport>(handle: GossipHandle, transport: Arc<T>) {
         // A flood of messages must not delay the rounds.
         biased;
         () = &mut rounds => {}
+        // A transport whose messages arrive at another server returns at once.
         () = serving => rounds.await,
     }
 }

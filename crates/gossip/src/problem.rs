@@ -1,4 +1,5 @@
-//! What keeps nodes from meeting, or from sharing their keys.
+//! The lasting faults that keep nodes from meeting, or from sharing their keys. The stream of
+//! updates reports them to the application; `updates/diagnosis.rs` decides when.
 
 use crate::{NodeId, Refusal};
 

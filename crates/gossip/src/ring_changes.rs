@@ -23,7 +23,8 @@ pub use dynamokv_gossip_core::{
 pub use error::ChangeError;
 pub use host::{ChangeHost, HostError, SavedRing};
 
-/// Returns whether a test has planted the bug of this name, to prove that it would be caught.
+/// Returns whether a test has switched on the deliberate bug of this name, to prove that the tests
+/// would catch it. Outside of tests it is always `false`.
 #[cfg(test)]
 fn is_planted(bug: &str) -> bool {
     driver::tests::PLANTED.get() == Some(bug)

@@ -1,4 +1,8 @@
-//! Gossip over UDP: the socket, and what it sends.
+//! The UDP transport of gossip: the socket, and its sending side. `receiver.rs` has the other side.
+//!
+//! A message that exceeds the MTU is split into *parts*. To *seal* a datagram is to encrypt it, if
+//! there is a key. A *notice* is a small datagram that announces a large one, so that the receiver
+//! can detect a path that drops large ones; see `losses.rs`.
 
 mod datagram;
 #[cfg(feature = "encryption")]
@@ -123,6 +127,7 @@ impl UdpTransport {
         let header = message.header();
         // A socket of IPv6 may reach IPv4 too, but not the reverse.
         addresses.retain(|to| to.is_ipv4() || self.address.is_ipv6());
+        // Shuffle by a hash of the heartbeat, which grows with each round.
         addresses.sort_by_key(|to| hash_of((header.process, header.heartbeat, *to)));
         addresses.dedup();
         addresses.truncate(ADDRESSES_AT_ONCE);
@@ -192,6 +197,7 @@ impl GossipTransport for UdpTransport {
         };
         let addresses = lookup_host(to_address).await.map_err(unreachable)?;
         let sent = self.send_to_host(&message, addresses.collect()).await;
+        // The response arrives as a datagram of its own, in `serve_gossip`.
         sent.map(|()| None).map_err(unreachable)
     }
 

@@ -1,4 +1,7 @@
-//! Changes of the live peers, as a stream.
+//! The stream by which an application learns that peers have come up, changed or gone down.
+//!
+//! Gossip events only wake the reader of the stream. It then compares the live peers with those
+//! that it has reported, so a lost event does no harm.
 
 mod diagnosis;
 
@@ -109,6 +112,7 @@ impl Reader {
     async fn next(&mut self) -> Option<Update> {
         let mut stop = self.handle.stop_requested();
         loop {
+            // Waiting events are read first, so that one comparison serves them all.
             if self.pending.is_empty() && self.events.is_empty() {
                 self.compare();
             }
@@ -145,6 +149,7 @@ impl Reader {
         }
     }
 
+    /// Queues the problems that no event announces. It runs once an interval.
     fn check(&mut self) {
         let now = Instant::now();
         let problems = self.handle.with(|gossip| {
@@ -160,9 +165,11 @@ impl Reader {
         }
     }
 
+    /// Queues an update for each difference between the live peers and those that were reported.
     fn compare(&mut self) {
         let live = self.handle.live_peers();
         self.reported.retain(|id, known| {
+            // Another generation means that the peer has restarted.
             let stays = live.get(id).map(|now| now.generation) == Some(known.generation);
             if !stays {
                 self.pending.push_back(Update::Down(known.clone()));

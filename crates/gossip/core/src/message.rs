@@ -1,5 +1,9 @@
 //! The messages that nodes gossip. `gossip::exchange` explains their sequence, and `wire` their
 //! encoding.
+//!
+//! A node's *view* is the states of all nodes as far as it knows them. Its *generation* grows with
+//! each start. To compare views, nodes are ordered by the hashes of their ids (their *keys*) and
+//! divided into equal *buckets*. A *span* is a range of such keys.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;

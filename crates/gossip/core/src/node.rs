@@ -1,4 +1,8 @@
 //! The state that each node gossips about itself: a fixed profile, and versioned keys with values.
+//!
+//! A *delta* is the part of a state that a message carries: what has changed after some version. A
+//! key is deleted by an empty value, its tombstone. A *collection* replaces all tombstones by a
+//! list of the keys that remain; see `collection`.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -14,7 +18,8 @@ pub const KEY_CHANGE: &str = "change";
 /// Key of the [fingerprint](Change::fingerprint) of the change that a node is in.
 pub const KEY_CHANGE_FINGERPRINT: &str = "change-fingerprint";
 /// Key under which a node repeats the requested removals, and by which it shows that it has fenced
-/// these members: [`format_ids`](crate::format_ids).
+/// these members, and so accepts no open change from them. The value is written by
+/// [`format_ids`](crate::format_ids).
 pub const KEY_REMOVE: &str = "remove";
 /// Key under which a node that is [`Status::Replacing`] names the dead node that it replaces.
 pub const KEY_REPLACES: &str = "replaces";
@@ -29,7 +34,7 @@ pub const KEY_RECOVERING: &str = "recovering";
 pub const TEXT_BYTES_MAX: usize = 256;
 /// Greatest size of a gossiped value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 8 * 1024;
-/// Greatest number of keys of a node's program, and of items in a delta.
+/// Greatest number of keys that the application may set on a node, and of items in a delta.
 pub(crate) const KEYS_MAX: usize = 256;
 /// Greatest number of items in a state: the keys or their tombstones, a collection and a stop.
 pub(crate) const ITEMS_MAX: usize = KEYS_MAX + 2;
@@ -82,8 +87,8 @@ impl NodeState {
         self.value(KEY_CHANGE)?.parse().ok()
     }
 
-    /// Returns whether the node is in another change that has the same id, by the fingerprint of
-    /// this one. Nodes of older releases do not tell.
+    /// Returns whether the node is in a different change that has the same id as the change with
+    /// this fingerprint. Nodes of older releases gossip no fingerprint, so the result is `false`.
     pub(crate) fn is_in_namesake_of(&self, id: ChangeId, fingerprint: u64) -> bool {
         self.stage_mark().is_some_and(|mark| mark.change == id)
             && self
@@ -130,7 +135,7 @@ impl NodeState {
         Ok(state)
     }
 
-    /// Returns whether anything changed.
+    /// Sets a key, or deletes it if the value is empty. Returns whether anything changed.
     pub(crate) fn set(&mut self, key: String, value: String) -> Result<bool> {
         check_item(&key, &value)?;
         check_settable(&key)?;

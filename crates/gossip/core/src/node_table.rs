@@ -1,5 +1,9 @@
 //! Sorted table of all known nodes. One pass over it gives the digests, hashes and heartbeats for a
 //! message.
+//!
+//! The *view* is the states of all nodes as far as this node knows them. Peers compare views by
+//! *buckets*, which are equal ranges of hashed node ids, and send details only for those that
+//! differ. A *key* here is such a hashed id, and a *span* is a range of keys.
 
 use std::ops::Range;
 
@@ -82,13 +86,13 @@ impl NodeTable {
         self.rows.iter_mut().map(|row| (row.id, &mut row.liveness))
     }
 
-    /// O(log nodes).
+    /// Returns the row of a node. O(log nodes).
     pub(crate) fn get(&self, id: NodeId) -> Option<&Row> {
         let index = self.find(id).ok()?;
         self.rows.get(index)
     }
 
-    /// O(log nodes).
+    /// Returns the row of a node, for changing. O(log nodes).
     pub(crate) fn get_mut(&mut self, id: NodeId) -> Option<&mut Row> {
         let index = self.find(id).ok()?;
         self.rows.get_mut(index)
@@ -106,7 +110,7 @@ impl NodeTable {
         }
     }
 
-    /// O(nodes).
+    /// Removes the row of a node, if it has one. O(nodes).
     pub(crate) fn remove(&mut self, id: NodeId) {
         if let Ok(index) = self.find(id) {
             self.rows.remove(index);
@@ -190,10 +194,13 @@ impl Buckets {
         1 << self.bits
     }
 
+    /// Returns the bucket of a key, which is the number in its highest bits.
     pub(crate) fn of_key(self, key: u64) -> usize {
+        // With a single bucket, the shift is by 64 bits and overflows.
         key.checked_shr(64 - self.bits).unwrap_or(0) as usize
     }
 
+    /// Returns the range of the keys in a bucket.
     pub(crate) fn span(self, bucket: usize) -> KeySpan {
         let first = (bucket as u64).checked_shl(64 - self.bits).unwrap_or(0);
         KeySpan {
@@ -220,6 +227,7 @@ fn mix(value: u64) -> u64 {
 const NODES_A_BUCKET: usize = 32;
 /// At most 1,024 buckets, which take 8 KiB of hashes.
 const BITS_MAX: u32 = 10;
+/// Salt for the hash of a node that has left: "left" in ASCII.
 const LEFT: u64 = 0x6C65_6674;
 
 #[cfg(test)]

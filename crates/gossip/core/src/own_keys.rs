@@ -1,4 +1,5 @@
-//! The keys that gossip itself uses. They have a prefix that no key of a program has.
+//! The keys of a node's gossiped state that the protocol itself uses. They have a reserved prefix,
+//! so that they cannot collide with the keys that the application sets.
 
 use crate::{Error, Result};
 

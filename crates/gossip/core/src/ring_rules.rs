@@ -1,4 +1,6 @@
-//! What a program demands of membership changes.
+//! The rules that the application adds to the planning of membership changes: the replication
+//! factor (N) to aim for, and whether a removal must leave each partition a majority of its
+//! replicas.
 
 use crate::Gossip;
 

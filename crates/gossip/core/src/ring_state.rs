@@ -7,6 +7,9 @@
 //!
 //! Invariant: of the changes that compete for one ring number, at most one gets past the stage
 //! `Announced`. [`RingState`] has the proof.
+//!
+//! A node's *mark* is the last stage of a change that it has entered; `Stage` lists the stages. A
+//! member is *fenced* once this node has acknowledged a request to remove it.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;

@@ -3,6 +3,8 @@
 //!
 //! Invariant: in any two neighbouring stages, a node at one writes to the ring from which a node at
 //! the other reads. [`ChangeProgress`](crate::ChangeProgress) keeps all nodes that close together.
+//!
+//! A node's *mark* names a change and the last stage of it that the node has entered.
 
 use std::fmt;
 use std::str::FromStr;
@@ -63,6 +65,7 @@ impl Stage {
 
     /// Returns the stage after `stage`: the first one after `None`, and `None` after the last.
     pub fn after(stage: Option<Stage>) -> Option<Stage> {
+        // Stages are numbered from 1, so the number of one is the index of the next.
         let entered = stage.map_or(0, |stage| stage as usize);
         Stage::ALL.get(entered).copied()
     }

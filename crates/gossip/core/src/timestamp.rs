@@ -32,4 +32,5 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
+/// The timestamp of the start: one year, so that times before the start are not negative.
 const BEGINNING: u64 = 365 * 24 * 3600 * 1_000_000;

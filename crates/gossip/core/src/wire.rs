@@ -11,6 +11,9 @@
 //!   recognized.
 //! - Bytes after the last known field of the header or the message are skipped, so later versions
 //!   may append fields.
+//!
+//! `message.rs` explains the messages and their fields. The number that is passed to `Reader::list`
+//! is the least encoded size of an item, by which a false length is refused.
 
 mod read;
 mod ring_state;
@@ -187,6 +190,7 @@ fn write_header(sink: &mut impl Sink, header: &Header) {
         sink.varint(u64::try_from(header.interval.as_micros()).unwrap_or(u64::MAX));
         sink.varint(header.wall_clock_ms.map_or(0, NonZeroU64::get));
     };
+    // The header begins with its length, so its fields are counted before they are written.
     let mut length = Count::default();
     fields(&mut length);
     sink.varint(length.0 as u64);

@@ -1,4 +1,7 @@
-//! Starts a [`Discovery`]: derives its id, generation and randomness.
+//! Configures and starts a [`Discovery`].
+//!
+//! Such a node keeps nothing on disk. So its id is the hash of its name, and its *generation*, the
+//! number by which peers tell a later start from an earlier one, comes from the wall clock.
 
 use std::hash::BuildHasher;
 use std::io;
@@ -99,6 +102,7 @@ impl DiscoveryBuilder {
             None => udp,
         };
 
+        // Peers cannot reach an address such as 0.0.0.0, so it is no default.
         let bound = Some(udp.address()).filter(|bound| !bound.ip().is_unspecified());
         let address = self.advertised.or(bound.map(|bound| bound.to_string()));
         let address = address.ok_or(Error::Config {
@@ -106,6 +110,7 @@ impl DiscoveryBuilder {
             limit: "must be set for a socket on all interfaces",
         })?;
 
+        // A node that is its own only seed must not report that no seed answers.
         let mut seeds = self.seeds.clone();
         seeds.retain(|seed| *seed != address && !is_socket(seed, udp.address()));
         let (generation, random) = time_and_randomness();
@@ -161,7 +166,8 @@ fn time_and_randomness() -> (u64, u64) {
     (micros, std::hash::RandomState::new().hash_one(micros))
 }
 
-/// Overtakes an earlier start whose clock was ahead of this one's.
+/// Raises this node's generation whenever peers know a greater one. That happens if the clock was
+/// further ahead at an earlier start.
 async fn renew_generation(handle: GossipHandle, mut events: Receiver<Event>) {
     // A refusal does not say how far ahead the earlier start was, so the step doubles from 1 s.
     let mut step: u64 = 1_000_000;

@@ -1,4 +1,8 @@
 //! The handle by which tasks share the gossip state machine of a node.
+//!
+//! Every access goes through `GossipHandle::with`, which locks the state machine and then publishes
+//! its events. The loop in `rounds.rs` waits for the signals in `Shared`. The *view* is the states
+//! of all nodes as far as this node knows them.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -20,7 +24,9 @@ pub struct GossipHandle {
 struct Shared {
     gossip: Mutex<Gossip>,
     gossip_now: Notify,
+    /// Whether the loop is asked to end.
     stop: watch::Sender<bool>,
+    /// Whether the loop has ended.
     stopped: watch::Sender<bool>,
     events: broadcast::Sender<Event>,
     version: watch::Sender<u64>,
@@ -55,8 +61,8 @@ impl GossipHandle {
     }
 
     /// Reads or changes the state machine, and publishes the events that this causes. `work` must
-    /// not block or call this handle. Call [`kick`](Self::gossip_now) afterwards if the others should
-    /// learn of the change at once.
+    /// not block or call this handle. Call [`gossip_now`](Self::gossip_now) afterwards if the
+    /// others should learn of the change at once.
     pub fn with<R>(&self, work: impl FnOnce(&mut Gossip) -> R) -> R {
         // A panic in the `work` of one caller must not end gossip for all.
         let mut gossip = self
@@ -124,7 +130,8 @@ impl GossipHandle {
         self.shared.events.subscribe()
     }
 
-    /// Returns the counters, and phi of every node. O(nodes).
+    /// Returns the counters, and the failure detector's suspicion level (phi) of every node.
+    /// O(nodes).
     pub fn metrics(&self) -> Metrics {
         let now = now();
         let (phi, sickness) = self.with(|gossip| {

@@ -11,7 +11,7 @@ use crate::Event;
 /// nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Metrics {
-    /// Rounds.
+    /// Gossip rounds started, one in each interval.
     pub rounds: u64,
     /// Messages sent, including responses.
     pub messages_sent: u64,
@@ -33,7 +33,8 @@ pub struct Metrics {
     pub downs: u64,
     /// Changes of nodes' states, including restarts and leaves.
     pub state_changes: u64,
-    /// Present phi of each node: see [`Config::phi_threshold`](crate::Config::phi_threshold).
+    /// The failure detector's present suspicion level (phi) of each node: see
+    /// [`Config::phi_threshold`](crate::Config::phi_threshold).
     pub phi: BTreeMap<NodeId, f64>,
     /// Local health multiplier; 0 is healthy. See [`Gossip::local_health`](crate::Gossip::local_health).
     pub sickness: u32,

@@ -1,4 +1,8 @@
 //! The background task of gossip: runs the rounds, and sends their messages over the transport.
+//!
+//! A *round* happens once an interval, and starts exchanges with a few peers. An *exchange* is a
+//! `Syn` with the messages that follow from it. An *urgent* one is started between rounds, to
+//! spread a change at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,6 +68,7 @@ impl<T: GossipTransport> Rounds<T> {
                     self.passed_over.extend(busy);
                 }
                 () = self.handle.outgoing() => {
+                    // No exchange is chosen: `begin` sends the queued messages in any case.
                     self.begin(|_, _| Vec::new());
                 }
                 () = self.handle.changed() => self.handle.publish(),
@@ -140,6 +145,7 @@ impl<T: GossipTransport> Rounds<T> {
         let deadline = Instant::now() + STOP_ANNOUNCEMENT_MAX;
         // Running exchanges may have read the state before the announcement.
         self.finish_exchanges(deadline).await;
+        // The loop runs at least once, and learns the real number after its exchanges.
         let mut wanted = usize::MAX;
         while Instant::now() < deadline
             && self.handle.with(|gossip| gossip.up_to_date_peers()) < wanted
@@ -162,6 +168,7 @@ impl<T: GossipTransport> Rounds<T> {
     }
 }
 
+/// Runs one exchange to its end: sends the message, and then whatever each response calls for.
 async fn exchange<T: GossipTransport>(handle: GossipHandle, transport: Arc<T>, outgoing: Outgoing) {
     let Outgoing {
         to,
@@ -184,6 +191,8 @@ async fn exchange<T: GossipTransport>(handle: GossipHandle, transport: Arc<T>, o
     }
 }
 
+/// Sends one message, and tells the state machine whether the peer was reached. Returns the
+/// response, if there is one.
 async fn send<T: GossipTransport>(
     handle: &GossipHandle,
     transport: &T,
@@ -229,6 +238,7 @@ async fn send<T: GossipTransport>(
 }
 
 const EXCHANGE_MAX: Duration = Duration::from_secs(5);
+/// Age from which a running exchange no longer holds up the next one with the same address.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 const STOP_ANNOUNCEMENT_MAX: Duration = Duration::from_secs(1);
 const STOP_ANNOUNCEMENT_RETRY: Duration = Duration::from_millis(50);

@@ -7,6 +7,10 @@
 //! Invariant: a node gossips a stage only when the work of that stage is done and the stage is on
 //! disk. So nodes are at most one stage apart, also after a crash, and each writes to the ring that
 //! any other reads.
+//!
+//! The *host* is the application that keeps the data, and the *duty* of a stage is the work that it
+//! must do first. A node's *mark* is the last stage that it has entered, and its *position* is the
+//! ring state with that mark. `is_planted` switches on a deliberate bug, in tests only.
 
 mod members;
 mod requests;
@@ -179,6 +183,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
 
     /// Carries out the next action.
     async fn step(&self, at: &mut Option<Position>) -> Result<Option<Departure>, ChangeError> {
+        // Requests to leave or to remove a node must be durable before a change builds on them.
         self.save(None).await?;
         self.review_joiners().await;
 
@@ -208,7 +213,8 @@ impl<H: ChangeHost> ChangeDriver<H> {
 
                 let mark = Some(step);
                 self.commit(at, Position { ring_state, mark }).await?;
-                // Only a stage is urgent. A joiner between rival changes would gossip without a pause.
+                // Only a new stage is gossiped at once. If every commit were, a joiner that
+                // switches between two rival changes would gossip without a pause.
                 self.gossip.gossip_now();
             }
             Action::HandOver => {
@@ -222,7 +228,8 @@ impl<H: ChangeHost> ChangeDriver<H> {
                 }
             }
             Action::Stop => {
-                // The members refuse a node that has left too, if it starts again.
+                // A node that has left and starts again is refused just like a removed one. It
+                // counts as having left if it asked to, is in no ring, and can hand over.
                 let is_out = |it: &mut Gossip| {
                     is_leaving(it)
                         && at
@@ -301,7 +308,8 @@ impl<H: ChangeHost> ChangeDriver<H> {
         }
     }
 
-    /// Makes a position hold: first on disk, then for requests, and only then for the other nodes.
+    /// Puts a position into effect: first on disk, then for requests, and only then for the other
+    /// nodes.
     async fn commit(&self, at: &mut Option<Position>, next: Position) -> Result<(), ChangeError> {
         let is_stage = at.as_ref().is_some_and(|at| at.mark != next.mark);
         if !(is_stage && is_planted("stage-not-saved")) {
@@ -313,6 +321,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
         Ok(())
     }
 
+    /// Routes requests by a position, and then gossips it.
     fn publish(&self, Position { ring_state, mark }: &Position) -> Result<(), ChangeError> {
         self.host
             .route(ring_state, *mark)
@@ -378,7 +387,8 @@ impl<H: ChangeHost> ChangeDriver<H> {
         self.gossip.with(|gossip| gossip.config().interval) * DETECTION_INTERVALS
     }
 
-    /// Waits for news, or for one interval: the answers of the seeds are no news.
+    /// Waits for a gossip event, but at most one interval, since the answer of a seed causes no
+    /// event.
     async fn pause(&self) {
         let interval = self.gossip.with(|gossip| gossip.config().interval);
         let _ = timeout(interval, self.gossip.version().changed()).await;

@@ -1,4 +1,6 @@
-//! What a [`ChangeDriver`](super::ChangeDriver) needs of the program that keeps the data.
+//! What a [`ChangeDriver`](super::ChangeDriver) needs of the program that keeps the data, its
+//! *host*, to carry out membership changes. A node's *mark* is the last stage of a membership
+//! change that it has entered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +51,7 @@ pub struct SavedRing {
     pub ring_state: RingState,
     /// The last stage of a change that this node has entered.
     pub mark: Option<StageMark>,
-    /// The requests to remove dead nodes, as gossip spells them.
+    /// The requests to remove dead nodes, in the text form of `format_ids`.
     pub removals: String,
     /// Whether this node has asked to leave.
     pub is_leaving: bool,

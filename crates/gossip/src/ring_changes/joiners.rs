@@ -1,4 +1,5 @@
-//! Keeps a joiner out of the ring while this node cannot call it.
+//! Keeps a *joiner*, a node that asks to become a member, out of the ring while this node cannot
+//! call it.
 //!
 //! A node with a wrong address gossips like any other, since it begins its own exchanges. As a
 //! member it would own partitions that no request reaches.

@@ -1,4 +1,9 @@
-//! Decides what a node does next about the members. It does no I/O.
+//! Decides the next step of this node in a membership change, which `driver.rs` then carries out.
+//! It does no I/O.
+//!
+//! A node's *mark* is the last stage of a membership change that it has entered. The *duty* of a
+//! stage is the work to do before entering it. `is_planted` switches on a deliberate bug, in tests
+//! only.
 
 use super::{ChangeConfig, is_planted};
 use crate::{
@@ -25,6 +30,7 @@ pub(super) enum Action {
     Stop,
 }
 
+/// Returns the next action of a node whose saved position is `at`; `None` if it has saved none.
 pub(super) fn plan(
     gossip: &mut Gossip,
     config: &ChangeConfig,
@@ -41,13 +47,15 @@ pub(super) fn plan(
         return found(gossip, config)?.map_or(Ok(Action::Wait), commit);
     };
 
-    // News is saved before anything relies on it. The mark then tells the others that it is.
+    // The change has finished. The new ring is saved together with the mark `Finished`, which tells
+    // the others that it is durable here.
     let is_over = |it: &StageMark| it.change.number <= ring_state.current.number;
     if let Some(over) = mark.filter(|it| it.stage == Stage::SingleNew && is_over(it)) {
         let stage = Stage::Finished;
         let mark = Some(StageMark { stage, ..over });
         return Ok(Action::Commit(Position { ring_state, mark }));
     }
+    // A new ring state or a new request for a removal is saved before anything relies on it.
     if at.is_none_or(|at| at.ring_state != ring_state) || !gossip.request_replacements().is_empty()
     {
         return commit(ring_state);
@@ -84,7 +92,8 @@ pub(super) fn plan(
     }
 
     match progress.next_step(&ring_state, &gossip.change_view()) {
-        // No node uses the old ring by now, so the new one is news like any other.
+        // No node uses the old ring by now, so the change ends here, and planning again commits the
+        // new ring.
         Some(step) if step.stage == Stage::Finished => {
             gossip.finish(step.change)?;
             plan(gossip, config, at)
@@ -94,7 +103,7 @@ pub(super) fn plan(
     }
 }
 
-/// Returns the ring state of a new cluster, if this node is to create one now.
+/// Founds a cluster: returns its first ring state, if this node is to create one now.
 fn found(gossip: &Gossip, config: &ChangeConfig) -> Result<Option<RingState>> {
     // A node that replaces a member knows that its cluster exists.
     let may_found = config.replaces.is_none() && gossip.may_bootstrap(&config.seeds);
@@ -130,9 +139,13 @@ fn is_left_behind(gossip: &Gossip, progress: &ChangeProgress) -> bool {
 
     let me = gossip.id();
     let reached = progress.mark().map(|mark| (mark.change.number, mark.stage));
+    // A node that took part in a change and is no longer needed was dropped, unless it asked to
+    // leave.
     let is_let_go = is_leaving(gossip) && !ring_state.in_a_ring(me);
     let is_dropped = reached.is_some() && !ring_state.needed().contains(&me) && !is_let_go;
 
+    // The others have gone further, in the open change or the last one, than they could have if
+    // they had waited for this node.
     let ring = &ring_state.current;
     let missed_stage = progress
         .lost_stage(ring_state, &gossip.change_view())

@@ -1,5 +1,5 @@
-//! The format of datagrams: a byte for the kind, then the fields. Numbers are little-endian. A node
-//! drops a kind that it does not know.
+//! The format of the UDP datagrams that carry gossip: a byte for the kind, then the fields. Numbers
+//! are little-endian. A node drops a kind that it does not know.
 
 use super::parts::Part;
 use crate::{NodeId, Refusal};
@@ -13,7 +13,7 @@ pub(super) enum Datagram<'a> {
     Refusal { id: NodeId, refusal: Refusal },
     /// A part of an encoded message.
     Part(Part<'a>),
-    /// A large datagram of this size follows.
+    /// A large datagram of this size follows. By this, `losses.rs` detects a path that drops it.
     Notice { bytes: u16 },
     /// The receiver's datagrams of this size do not arrive.
     Lost { bytes: u16 },

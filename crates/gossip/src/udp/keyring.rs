@@ -1,4 +1,4 @@
-//! The shared keys of a node, which change while it runs.
+//! The keys that encrypt gossip over UDP. They can be changed while the node runs.
 //!
 //! A datagram does not name its key, so the receiver tries each. Two nodes hear each other as long
 //! as each has the primary key of the other.

@@ -1,4 +1,5 @@
-//! Splits a message into parts, and reassembles it.
+//! Splits a gossip message that exceeds the MTU into parts, one for each datagram, and reassembles
+//! it.
 //!
 //! Parts may arrive in any order, or twice. None is sent again: a message that lacks one is lost,
 //! and a later round repeats its content. Newer messages push out the incomplete ones.
@@ -48,6 +49,7 @@ impl Reassembly {
         let mut message = self.take(from, part.message_id);
         message.parts.insert(part.index, part.bytes.to_vec());
 
+        // No valid message is this large. `take` has removed it, so it is dropped here.
         if message.parts.values().map(Vec::len).sum::<usize>() > DATAGRAM_BYTES_MAX {
             return None;
         }
@@ -62,6 +64,8 @@ impl Reassembly {
         None
     }
 
+    /// Removes and returns the incomplete message, or returns an empty one if this is its first
+    /// part.
     fn take(&mut self, from: SocketAddr, id: u64) -> Incomplete {
         let is_it = |message: &Incomplete| message.from == from && message.id == id;
         let position = self.0.iter().rposition(is_it);

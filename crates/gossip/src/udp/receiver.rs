@@ -1,4 +1,8 @@
-//! Receives datagrams, and answers them.
+//! The receiving loop of the UDP transport: decrypts datagrams, reassembles split messages, passes
+//! them to the gossip state machine, and sends its responses.
+//!
+//! A *notice* announces a large datagram. By counting those that never arrive, `losses.rs` detects
+//! a path that drops them.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! Tells lasting problems from passing ones, and reports each once.
+//! Decides which `Problem`s the stream of updates reports. It tells lasting faults from passing
+//! ones, such as the refusals that follow a restart, and reports each once.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,7 @@ use crate::{Event, Gossip, NodeId, Problem, Refusal};
 pub(crate) struct Diagnosis {
     /// The seeds, without this node.
     seeds: Vec<String>,
+    /// Whether this node raises its generation by itself, which ends a refusal as `LostMemory`.
     renews_generation: bool,
     /// When the seeds count as silent. `None` while there are peers.
     silent_at: Option<Instant>,
@@ -34,6 +36,7 @@ impl Diagnosis {
         }
     }
 
+    /// Forgets what was reported, so that a problem that returns is reported again.
     pub(super) fn peer_came_up(&mut self) {
         self.silent_at = None;
         self.reported_silence = false;
@@ -67,6 +70,7 @@ impl Diagnosis {
         problems
     }
 
+    /// Returns the problem that a refusal shows, unless it may pass or is reported already.
     fn refused(
         &mut self,
         gossip: &Gossip,
@@ -111,6 +115,7 @@ impl Diagnosis {
         })
     }
 
+    /// Returns a problem, once, if this node has been alone for long and no seed has answered.
     fn silence(&mut self, gossip: &Gossip, now: Instant) -> Option<Problem> {
         if !is_alone(gossip) {
             self.silent_at = None;
@@ -126,6 +131,8 @@ impl Diagnosis {
         Some(Problem::NoSeedAnswers { seeds })
     }
 
+    /// Returns a problem for each id that a second address has claimed for longer than a restart
+    /// takes.
     fn duplicates(&mut self, gossip: &Gossip, now: Instant) -> Vec<Problem> {
         let restart = gossip.config().interval * RESTART_INTERVALS;
         let mut before = std::mem::take(&mut self.claims);

@@ -1,5 +1,8 @@
 //! Fits the number of members and the replication factor (N) to each other. A member may not leave
 //! if too few would remain to serve requests, and N grows as members join.
+//!
+//! The *coming ring* is the target of the open membership change, or else the current ring.
+//! `self.held` lists the requests that the planner must leave out, such as cancelled ones.
 
 use std::collections::BTreeSet;
 
@@ -58,6 +61,7 @@ impl Gossip {
 
         let leavers = members.into_iter();
         let leavers = leavers.filter(|id| self.asks_to_leave(*id) && self.is_live(*id));
+        // The first `spare` members may leave, and the others wait.
         leavers.skip(spare).collect()
     }
 }

@@ -1,7 +1,8 @@
-//! Announces that this process ends.
+//! Announces that this process is about to end, so that peers need not wait for missed heartbeats.
 //!
-//! The stop is a key, and travels as any other. The node must stay until it has reached a peer,
-//! also one that has learned of this node in an exchange that is not finished.
+//! The announcement is a key of this node's gossiped state, and spreads like any other. The node
+//! must keep running until the key has reached a peer. That may be a peer that this node does not
+//! know yet, but that has received its state in an unfinished exchange.
 
 use dynamokv_ring::NodeId;
 
@@ -18,6 +19,7 @@ pub(super) struct SentState {
 }
 
 impl SentState {
+    /// Records that a node is a known peer now, and so no unknown receiver any more.
     pub(super) fn note_known(&mut self, id: NodeId) {
         self.unknown_receiver
             .take_if(|(receiver, _)| *receiver == id);
@@ -38,6 +40,7 @@ impl Gossip {
     pub fn stop_fanout(&self) -> usize {
         match self.sole_receiver_of_stop() {
             Some(_) => 1,
+            // The count includes this node.
             None => (self.live_count() - 1).min(self.config.kick_fanout),
         }
     }

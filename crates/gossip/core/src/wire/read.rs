@@ -1,5 +1,6 @@
-//! Decodes received bytes. Invalid input neither causes a panic nor uses more memory than its own
-//! size.
+//! The reader of the primitive values of gossip's wire format, which `wire.rs` describes. Invalid
+//! input causes neither a panic nor an allocation out of proportion to its size. Each method takes
+//! the name of the field that it reads, for the error message.
 
 use std::num::NonZeroU32;
 
@@ -32,6 +33,7 @@ impl<'a> Reader<'a> {
             let [byte] = self.array(field)?;
             let low = u64::from(byte & 0x7F);
             value |= low << shift;
+            // The shift has lost bits, so the number does not fit into 64.
             if low << shift >> shift != low {
                 break;
             }
@@ -68,6 +70,7 @@ impl<'a> Reader<'a> {
         self.array(field).map(u32::from_le_bytes)
     }
 
+    /// Reads a length, and then that many bytes.
     pub(crate) fn block(&mut self, field: &'static str) -> Result<&'a [u8]> {
         let length = self.length(field, 1)?;
         let (block, rest) = self
@@ -114,6 +117,7 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Returns the error for input that ends within a field.
 fn cut(field: &'static str) -> Error {
     Error::malformed(field, "unexpected end")
 }

@@ -1,5 +1,5 @@
 //! The wire format of the ring state, which is encoded once and sent in parts. The format on disk
-//! is another one, in the `rpc` crate.
+//! is another one, in the module `store` of `dynamokv-handoff`.
 //!
 //! Zones are listed once; a member names its zone by its position in that list. An open change is
 //! written as a difference: the members that go, and those that are added or changed.
@@ -143,6 +143,7 @@ pub(super) fn read_part(reader: &mut Reader<'_>) -> Result<RingStatePart> {
     })
 }
 
+/// Writes how much of the ring state the sender has, and not the ring state itself.
 pub(super) fn write_state(sink: &mut impl Sink, state: &RingStateProgress) {
     sink.option(state.known.as_ref(), write_ring_state_digest);
     sink.option(state.partial.as_ref(), |sink, (digest, bytes)| {

@@ -1,4 +1,5 @@
-//! Encodes a message, or only counts its bytes.
+//! The writer of the primitive values of gossip's wire format, which `wire.rs` describes. The same
+//! code writes to a `Vec<u8>` to encode a message, and to a `Count` to learn its size.
 
 /// Receives the parts of a message.
 pub(crate) trait Sink {
@@ -52,7 +53,7 @@ pub(crate) trait Sink {
         }
     }
 
-    /// Writes `count` items of the same size.
+    /// Writes `count` items of `_size` bytes each. The size lets `Count` skip the loop.
     fn repeat(&mut self, count: usize, _size: usize, write: impl Fn(&mut Self, usize))
     where
         Self: Sized,

@@ -1,4 +1,5 @@
-//! What a node tells its operator: the members, and what a change waits for.
+//! Status reports of a `ChangeDriver` for operators: the list of members, and a sentence that says
+//! what a join, a leave or a removal waits for.
 
 use std::collections::BTreeSet;
 
@@ -46,6 +47,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
         MemberState {
             id,
             address: self.address_of(gossip, id),
+            // The gossiped status may lag behind the ring state and the requested removals.
             status: match gossiped {
                 Some(Status::Left) => Status::Left,
                 _ if is_removed => Status::Removing,

@@ -1,4 +1,6 @@
-//! What an operator asks of a node: to leave, or to remove a dead one.
+//! The admin commands of a `ChangeDriver`: take this node out of the ring, or remove a dead one.
+//! Each only gossips and saves a request, which the driver's loop then turns into a membership
+//! change.
 
 use tokio::time::{sleep_until, timeout};
 
@@ -74,6 +76,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
         }
     }
 
+    /// Returns the status that this node gossips, or `Removing` once the others have dropped it.
     pub(super) fn own_status(&self, gossip: &Gossip) -> Status {
         match *self.departure.borrow() {
             Some(Departure::Removed) => Status::Removing,
