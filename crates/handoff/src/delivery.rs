@@ -1,4 +1,8 @@
 //! Scheduler of hint delivery: which target gets its next batch of hints, and when.
+//!
+//! A *target* is a node that has missed writes, for which this node holds hints. It is *marked*
+//! when a hint is written for it. A hint is *released*, which deletes it, once the target has
+//! acknowledged it. The scheduler does no I/O; `repair/hint_delivery.rs` sends the batches.
 
 use std::collections::BTreeSet;
 use std::time::Instant;

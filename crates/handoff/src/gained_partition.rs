@@ -68,6 +68,8 @@ impl GainedPartition {
         if dropped.is_empty() && before.contains(&node) {
             return None;
         }
+        // The dropped owners cannot supply the data, so enough of the other previous owners are
+        // read to find every acknowledged write.
         if dropped.is_empty() || dropped.iter().any(|owner| gone.contains(owner)) {
             let mut gone = gone.clone();
             gone.insert(node);
@@ -81,8 +83,9 @@ impl GainedPartition {
         })
     }
 
-    /// Prefers the sources among the `near` owners. If none is a source, the first one is read in
-    /// addition, unless it fails. The far sources then need to send only what it lacked.
+    /// Prefers the sources among the `near` owners, such as those in this node's zone. If none is a
+    /// source, the first one is read in addition, unless it fails. The far sources then need to
+    /// send only what it lacked.
     #[doc(hidden)]
     #[must_use]
     pub fn beginning_with(mut self, near: &[NodeId]) -> Self {

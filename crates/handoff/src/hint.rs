@@ -1,4 +1,6 @@
-//! The encoding of hints in the storage engine. [`HintLog`](crate::HintLog) defines the terms.
+//! The encoding of hints in the storage engine. The *target* of a hint is the node that has missed
+//! a write. A *key hint* stands for one key, and a *slice hint* for all keys in one of 1,024 equal
+//! token ranges; see [`HintLog`](crate::HintLog).
 //!
 //! The key of a key hint is `[target, 8 bytes big-endian][encoded object
 //! key]`, and that of a slice hint is `[target][slice, 2 bytes big-endian]`. The value is `[format
@@ -63,6 +65,7 @@ pub(crate) fn target(hint: &Bytes) -> Option<NodeId> {
 /// Returns what the hint stands for, or `None` if the bytes are not a hint.
 pub(crate) fn marked(hint: &Bytes) -> Option<Marked> {
     let mut held = hint.get(TARGET_BYTES..)?;
+    // An encoded object key is longer, since it begins with a token of 8 bytes.
     if held.len() == SLICE_BYTES {
         return Slice::from_number(held.get_u16()).map(Marked::Slice);
     }

@@ -1,4 +1,7 @@
-//! Cursor of a pass over all hints for one target.
+//! The position from which hint delivery continues with its next page.
+//!
+//! A *pass* reads all hints for one *target*, the node that has missed the writes. A *slice* is one
+//! of 1,024 equal token ranges; once there are too many hints, one hint stands for all its keys.
 
 use dynamokv_storage::ObjectKey;
 

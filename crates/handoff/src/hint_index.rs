@@ -1,8 +1,10 @@
 //! The in-memory index of the hints, by target. It decides whether the next hint is for one key or
 //! for a whole slice, and knows when a slice is delivered.
 //!
-//! [`HintLog`](crate::HintLog) defines targets, key hints and slice hints. A *pass* reads all key
-//! hints of a target, or all objects of a slice, once in order to deliver them.
+//! A *target* is a node that has missed writes, and to *mark* a key is to write a hint for it. A
+//! *slice* is one of 1,024 equal token ranges. It is *held* if one hint stands for all its keys;
+//! see [`HintLog`](crate::HintLog). A *pass* reads all key hints of a target, or all objects of a
+//! slice, once in order to deliver them.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -87,6 +89,8 @@ impl HintIndex {
             self.targets.write().entry(target).or_default();
         }
         let entered = self.with(target, |entry| {
+            // At the limit, further keys share the hint of their slice, which bounds the disk
+            // space.
             if entry.hints >= self.hints_max.get() && !entry.slices.contains_key(&slice) {
                 if entry.slices.is_empty() {
                     tracing::warn!(%target, hints = entry.hints, "hint limit reached, holding whole slices");

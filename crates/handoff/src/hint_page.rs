@@ -1,8 +1,9 @@
 //! Pages of hints: reads the next page for a target, and releases what the target acknowledged.
 //!
-//! [`HintLog`] defines targets, key hints and slice hints. A *pass* over the hints of a target
-//! delivers its key hints first, and then its slices. To *release* a hint is to delete it, together
-//! with the copy of the object if this node no longer needs that.
+//! A *target* is a node that has missed writes. A *key hint* stands for one key, and a *slice hint*
+//! for all keys in one of 1,024 equal token ranges; see [`HintLog`]. A *pass* over the hints of a
+//! target delivers its key hints first, and then its slices. To *release* a hint is to delete it,
+//! together with the copy of the object if this node no longer needs that.
 
 use std::iter;
 use std::num::NonZeroUsize;
@@ -161,6 +162,7 @@ impl HintLog {
             let (stored, value) = found?;
             let key = match hint::marked(&stored) {
                 Some(Marked::Key(key)) => key,
+                // Slice hints sort among the key hints, but `page_of_slices` delivers them.
                 Some(Marked::Slice(_)) => continue,
                 None => {
                     tracing::error!(%target, hint = ?stored, "unreadable hint");

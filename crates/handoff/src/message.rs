@@ -1,4 +1,8 @@
 //! Messages that carry objects from the node that holds them to their owners.
+//!
+//! Hinted handoff, the transfer of partitions and the collection of tombstones use them. An
+//! *object* is a key with its *state*: all its siblings, and their causal context. To *join* states
+//! is to merge them.
 
 use std::iter;
 

@@ -1,4 +1,5 @@
-//! Saved progress of a transfer.
+//! The progress that a node saves while it copies a partition that it gains, so that a restart need
+//! not begin again. A *source* is a previous owner from which the partition is read.
 
 use std::collections::BTreeMap;
 

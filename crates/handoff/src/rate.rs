@@ -1,4 +1,4 @@
-//! Measurement of a rate. The time is passed in.
+//! Measures the throughput of a transfer, for its progress reports. The caller passes the time in.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,9 @@
 //! A bucket: one of 4,096 equal ranges of tokens, with its own leaves of the Merkle trees. The
 //! number of leaves follows the number of keys in the bucket.
+//!
+//! A *token* is the hash that places a key on the ring. A *sum* is the XOR of the hashes of some
+//! keys, and to *mix* is to XOR a difference into it. A bucket has 2^`bits` leaves, and `floor` is
+//! the least `bits` that the partitions need.
 
 use alloc::boxed::Box;
 use core::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -56,7 +60,8 @@ pub(crate) struct Bucket {
 pub(crate) struct Leaves {
     /// Whether they include everything on disk.
     pub(crate) ready: bool,
-    /// Number of times the bucket was emptied.
+    /// Number of times the bucket was emptied. By it, a rebuild notices that its snapshot is
+    /// outdated.
     pub(crate) epoch: u64,
     /// Number of bits, after those of the bucket, that name a leaf.
     bits: u8,
@@ -156,7 +161,7 @@ impl Bucket {
     }
 }
 
-/// While a rebuild runs, the number can be below 0.
+/// Returns a count of keys as an unsigned number. While a rebuild runs, the count can be below 0.
 fn count(keys: i64) -> u64 {
     u64::try_from(keys).unwrap_or(0)
 }
@@ -164,6 +169,7 @@ fn count(keys: i64) -> u64 {
 /// Returns whether 2^`bits` leaves are far too many or too few for so many keys.
 fn is_unfit(bits: u8, keys: i64, floor: u8) -> bool {
     let wanted = leaf_bits_for(count(keys), floor);
+    // The margins keep a bucket near a boundary from being rebuilt again and again.
     bits < floor || wanted > bits + 1 || wanted + 3 < bits
 }
 

@@ -43,6 +43,7 @@ impl<'a, E> ListingDiff<'a, E> {
         bytes: usize,
         entry: E,
     ) -> ControlFlow<()> {
+        // Keys with one token are compared together, and a response ends only between tokens.
         if self.at != Some(token) {
             self.compare();
             if self.bytes >= self.bytes_max
@@ -62,6 +63,7 @@ impl<'a, E> ListingDiff<'a, E> {
     #[must_use]
     pub fn finish(mut self) -> Difference<E> {
         self.compare();
+        // All local keys were seen, so this node lacks the rest of the listing.
         if self.difference.until.is_none() {
             let rest = self.listed.iter().map(|item| item.token);
             self.difference.wanted.extend(rest);

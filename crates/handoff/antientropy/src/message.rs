@@ -1,5 +1,9 @@
 //! Messages of an *exchange*: one round of anti-entropy between two replicas. The node that *leads*
 //! it sends requests and applies the responses; the other one keeps no state.
+//!
+//! A *token* is the hash that places a key on the ring, and a subtree holds the tokens with a
+//! common prefix. A *sum* is the XOR of the hashes of its keys. A *listing* has the hash of each
+//! key in some ranges.
 
 use alloc::vec::Vec;
 use dynamokv_ring::{NodeId, PartitionId, Token};

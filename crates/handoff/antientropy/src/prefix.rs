@@ -1,4 +1,5 @@
-//! Names a subtree of the Merkle trees by the leading bits that its tokens share.
+//! Names a subtree of the Merkle trees by the leading bits that its tokens share. A *token* is the
+//! 64-bit hash that places a key on the ring.
 
 use core::fmt;
 

@@ -1,4 +1,5 @@
-//! Sets of tokens, as sorted lists of ranges.
+//! Sets of tokens (the hashes of keys), as sorted lists of ranges. Anti-entropy uses them for the
+//! parts of the ring in which two replicas differ.
 
 use alloc::vec::Vec;
 use dynamokv_ring::{Token, TokenRange};

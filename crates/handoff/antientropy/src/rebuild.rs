@@ -1,4 +1,7 @@
-//! Rebuilds buckets from disk while their keys change.
+//! Recomputes the hashes of the Merkle trees from a snapshot of the disk, while writes go on.
+//!
+//! The unit is a *bucket*: one of 4,096 equal ranges of tokens, with its own leaves. A leaf is the
+//! XOR of the hashes of its keys. A bucket is *ready* if its leaves include everything on disk.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -25,10 +28,13 @@ pub struct Rebuild<'a> {
     _exclusive: MutexGuard<'a, ()>,
 }
 
+/// The corrections that a rebuild has collected for one bucket.
 struct BucketErrors {
+    /// How often the bucket had been emptied when the rebuild began.
     epoch: u64,
     bits: u8,
     errors: Box<[u128]>,
+    /// The keys read so far, minus the count that the bucket had at the beginning.
     keys: i64,
     was_ready: bool,
 }
@@ -54,6 +60,7 @@ impl HashTrees {
     pub fn begin_rebuild(&self, buckets: Range<usize>, keys_expected: u64) -> Rebuild<'_> {
         let exclusive = self.rebuilding.lock();
         let selected = self.buckets.get(buckets.clone()).unwrap_or_default();
+        // The least number of leaf bits that any bucket may have.
         let floor = self.leaf_bits_for(0);
 
         let errors = selected.iter().map(|bucket| {
@@ -74,6 +81,8 @@ impl HashTrees {
                 });
             }
 
+            // The errors start as the present leaves. `add` cancels each key out of them, so a
+            // correct leaf ends at 0.
             bucket.with_leaves(|leaves| BucketErrors {
                 epoch: leaves.epoch,
                 bits: leaves.bits(),

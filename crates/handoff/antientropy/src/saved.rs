@@ -1,4 +1,5 @@
-//! Stores the trees on disk between a clean stop and the next start.
+//! Encodes the Merkle trees for the disk at a clean stop, so that the next start need not read all
+//! keys to rebuild them. A *bucket* is one of 4,096 equal ranges of tokens, with its own leaves.
 //!
 //! ```text
 //! a part: 16 buckets, each [leaf bits, 1 byte][keys, 8 bytes LE][hashes, 16 bytes LE each]
@@ -57,6 +58,7 @@ impl HashTrees {
                 .ok_or_else(|| bad("unexpected end"))?;
 
             self.clear_bucket(bucket, *bits, false);
+            // The hash of the bucket is not saved, since it is the XOR of its leaves.
             let mut whole = 0;
             bucket.with_leaves(|leaves| {
                 let (sums, _) = sums.as_chunks();

@@ -1,4 +1,5 @@
-//! Narrows partitions that differ down to the ranges in which keys must be listed.
+//! The descent of two replicas' Merkle trees: narrows partitions that differ down to the small
+//! token ranges whose keys must be listed and compared one by one.
 
 use alloc::vec::Vec;
 use dynamokv_ring::TokenRange;
@@ -14,7 +15,9 @@ use crate::{Error, HashTrees, Prefix, Ranges, Result, SubtreeHash};
 /// the same then. It also stops where one side has no keys.
 #[derive(Clone, Debug, Default)]
 pub struct TreeDiff {
+    /// Subtrees that differ, and whose children are still to be compared.
     open: Vec<Prefix>,
+    /// Ranges that differ, and are not narrowed further.
     ranges: Vec<TokenRange>,
     unknown: bool,
 }
@@ -49,6 +52,7 @@ impl TreeDiff {
     /// Returns the next request, or `None` at the end.
     pub fn ask(&mut self, trees: &HashTrees) -> Option<Vec<Parent>> {
         let mut parents = Vec::new();
+        // Each parent yields up to 2^`STEP_BITS` hashes, so a response has at most `PARENTS_MAX`.
         while parents.len() < PARENTS_MAX >> STEP_BITS
             && let Some(prefix) = self.open.pop()
         {
@@ -103,6 +107,7 @@ impl TreeDiff {
     fn add_differing(&mut self, trees: &HashTrees, prefix: Prefix, theirs: Option<u128>) {
         let keys = trees.keys(prefix);
         let at_a_leaf = prefix.length() >= trees.finest(prefix.first());
+        // A hash of 0 means that the peer has no keys here, so all of them differ.
         if theirs == Some(0) || keys <= LISTED_KEYS || at_a_leaf {
             self.ranges.push(prefix.range());
         } else {

@@ -1,4 +1,5 @@
-//! Finds the one item that makes a whole batch fail.
+//! Finds the one item that makes a whole batch fail, so that repair can go on with the others. The
+//! items are partitions in anti-entropy, and keys in hint delivery and cleanup.
 
 /// Tries batches, and splits those that fail in halves until the failing item is alone. As an
 /// iterator it returns the next batch to try; the caller reports each outcome.
@@ -31,6 +32,7 @@ impl<'a, I> Bisection<'a, I> {
         }
     }
 
+    /// Records that a batch has succeeded.
     pub(super) fn worked(&mut self) {
         self.has_failed = false;
     }

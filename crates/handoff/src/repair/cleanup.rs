@@ -6,6 +6,10 @@
 //!
 //! Invariant: a copy is deleted only if each owner, or a fallback for it, has synced exactly its
 //! state. It may be the only copy of a write.
+//!
+//! A *view* is a node's snapshot of the rings and the live nodes. The `guard` that comes with it
+//! makes the next stage of a membership change wait, so the owners stay valid while a page is
+//! handed over.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

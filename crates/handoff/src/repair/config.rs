@@ -1,4 +1,5 @@
-//! Settings of repair.
+//! Settings of the background repair tasks: anti-entropy, hint delivery, and the transfer of
+//! partitions.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

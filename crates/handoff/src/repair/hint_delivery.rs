@@ -3,6 +3,11 @@
 //! [`Delivery`] decides which target gets the next batch, and when; this module sends it. Hints
 //! that are too old go to the other owners of the key instead. A node that has left the ring gives
 //! its hints to fallbacks.
+//!
+//! A *target* is the node that has missed a write. A *view* is a node's snapshot of the rings and
+//! the live nodes. The `guard` that comes with it makes the next stage of a membership change wait.
+//! A *slice* is a token range for which one hint stands. `planted::is` switches on a deliberate
+//! bug, in tests only.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -59,6 +64,7 @@ async fn keep_delivering(repair: &Repair) -> ! {
     let mut ring = repair.cluster.view().fence.number;
     let mut delivery = Delivery::new(config.delivery.clone());
     let mut jobs = FuturesUnordered::new();
+    // No event tells that a hint has expired, so the loop also wakes at this interval.
     let ages_every = AGES_EVERY_MAX.min(config.hint_age_max / 4);
 
     loop {
@@ -173,7 +179,8 @@ async fn deliver(
         return deliver_page(repair, &handover, retries, &job, &limits, owners).await;
     }
 
-    // A second hint for the target would not replace this one.
+    // A node in `away` gets a hint in place of the data. For the target, that would only be the
+    // hint that is being delivered.
     handover.away.remove(&target);
     let is_member = view.has_member(target);
     if !is_member || view.live.contains(&target) {

@@ -1,4 +1,5 @@
-//! The plain hint log as the [`HintSink`] of a replica.
+//! Implements [`HintSink`] for the plain `HintLog`, so that a replica can write hints to it in a
+//! program that does not run the repair tasks.
 
 use dynamokv_coordinator::HintSink;
 use dynamokv_ring::NodeId;

@@ -3,6 +3,9 @@
 //! The [`HintLog`] is durable: a hint is synced before it counts as a
 //! copy, and is deleted only when its target has acknowledged exactly that state.
 //! [`hint_delivery`](super::hint_delivery) sends the hints; it wakes when a new one is stored.
+//!
+//! The *target* of a hint is the node that has missed the write. To *mark* or *hold* a key is to
+//! store a hint for it.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -21,7 +24,9 @@ use crate::{Delivered, HintBounds, HintLog};
 pub struct Hints {
     log: HintLog,
     clock: Box<dyn Fn() -> Option<u64> + Send + Sync>,
+    /// Wakes the delivery after a new hint.
     marked: Notify,
+    /// Wakes the cleanup, which hands over data that this node does not own.
     unowned: Notify,
     deliveries: Mutex<BTreeMap<NodeId, Deliveries>>,
 }

@@ -1,4 +1,5 @@
-//! What repair needs of the program that runs it, and what it tells that program.
+//! The interface between repair and its *host*, the program that runs it. The host tells repair of
+//! changes in the cluster, and receives the events of its tasks for metrics and logs.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -55,9 +56,9 @@ pub trait Host: Send + Sync + 'static {
 pub enum Strays {
     /// They are sent, and then deleted.
     Send,
-    /// They are too old to be sent, and may be the only ones.
+    /// They are too old to be sent, and are kept, since they may be the only ones.
     Keep,
-    /// They are too old to be sent, and their owners have all acknowledged writes.
+    /// They are too old to be sent, and are deleted: their owners have every acknowledged write.
     Discard,
 }
 

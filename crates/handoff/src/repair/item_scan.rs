@@ -1,4 +1,8 @@
-//! Requests and responses for the items of a partition key.
+//! The request by which one replica reads a page of another's items (the values under one partition
+//! key), and the code that answers it.
+//!
+//! A *view* is a node's snapshot of the rings and the live nodes. A *fence* tells which membership
+//! changes the sender of a request knows.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -92,6 +96,7 @@ impl ItemLister {
             state: is_sent.then_some(record.state),
         });
 
+        // `found` is public, so the caller may have set `more`.
         match self.found.more {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),

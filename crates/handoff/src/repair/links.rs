@@ -3,6 +3,8 @@
 //!
 //! A call that takes its whole timeout makes the following pages smaller, and quick ones let them
 //! grow again. So data also crosses a slow link whose transport cannot tell that bytes move.
+//!
+//! An *entry* is a key with its whole state. It is *bulky* from 256 KiB.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +19,7 @@ const BULKY_BYTES: usize = 256 << 10;
 
 /// The size below which no page is reduced.
 const PAGE_BYTES_MIN: usize = 16 << 10;
-/// A slow call halves the pages so often, and all slow calls together at most so often.
+/// Number of times that one slow call halves the page size, and the limit for all of them together.
 const HALVINGS_STEP: u32 = 2;
 const HALVINGS_MAX: u32 = 6;
 /// A call is quick if it takes at most one part in this many of its timeout.

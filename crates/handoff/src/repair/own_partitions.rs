@@ -1,4 +1,5 @@
-//! The partitions of this node, listed once for each ring, so that periodic work walks no others.
+//! Caches which partitions this node owns, and which it shares with each peer. The lists are built
+//! once for each ring, so that periodic repair need not walk all partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

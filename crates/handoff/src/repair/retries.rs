@@ -1,5 +1,6 @@
-//! Items that have failed. Each is retried separately after growing pauses, so that it does not
-//! delay the others, and is reported to the host until it succeeds.
+//! Tracks the items of repair work that have failed, such as a key or a partition. Each is retried
+//! separately after growing pauses, so that it does not delay the others, and is reported to the
+//! host (the program that runs repair) until it succeeds.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -70,6 +71,7 @@ impl Retries {
         failure.is_none_or(|failure| failure.due <= Instant::now())
     }
 
+    /// Records a failure of the item, and sets the time of its next attempt.
     pub(super) fn failed(&mut self, node: NodeId, item: impl Display, reason: impl Display) {
         let items = self.nodes.entry(node).or_default();
         let item = item.to_string();
@@ -87,6 +89,7 @@ impl Retries {
         self.tell(node);
     }
 
+    /// Records that the item has succeeded with this node.
     pub(super) fn worked(&mut self, node: NodeId, item: impl Display) {
         if self.nodes.is_empty() {
             return;

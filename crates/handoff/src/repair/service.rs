@@ -1,4 +1,7 @@
 //! Answers the requests that the repair tasks of other nodes send to this node.
+//!
+//! A *fence* tells which membership changes the sender of a request knows. A request whose fence is
+//! too old for this node's *view*, its snapshot of the cluster, is refused.
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, ReplicaError, View};

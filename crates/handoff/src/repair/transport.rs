@@ -1,4 +1,8 @@
-//! The calls of repair to other nodes.
+//! The interface between repair and the network: the requests that its tasks send to other nodes,
+//! and their responses.
+//!
+//! A *fence* tells which membership changes the sender of a request knows. The receiver refuses one
+//! that is too old.
 
 use std::time::Duration;
 

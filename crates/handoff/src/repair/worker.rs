@@ -1,4 +1,8 @@
 //! The state and the helpers that all background tasks of [`Repair`] share.
+//!
+//! The *host* is the program that runs repair. The *pace* is the rate that all tasks share, which
+//! falls when they delay the requests of clients. A *fence* tells which membership changes the
+//! sender of a request knows. `planted::is` switches on a deliberate bug, in tests only.
 
 use std::sync::Arc;
 use std::time::Duration;

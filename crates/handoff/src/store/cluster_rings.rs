@@ -61,6 +61,8 @@ impl ClusterRings {
         let number = self
             .ring_state()
             .map_or(0, |ring_state| ring_state.current.number);
+        // The open change has the next number. The *fence* below tells replicas which changes this
+        // node knows, and `required` is the least that it accepts from other senders.
         let lagging = |stage: Stage| Fence::lagging(number + 1, stage.lag());
 
         View {

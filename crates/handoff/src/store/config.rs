@@ -1,4 +1,4 @@
-//! Settings of a store.
+//! Settings of a `Store`, the embeddable replicated store: its cluster, and how the node joins it.
 
 use dynamokv_ring::NodeId;
 

@@ -1,4 +1,5 @@
-//! Reads and writes of values that merge.
+//! Typed reads and writes of a `Store`, for values that implement `Merge`. A read merges the
+//! siblings into one value, so the caller never sees a conflict.
 
 use dynamokv_coordinator::Degrade;
 use dynamokv_outbox::encoding::{decode, encode};

@@ -85,6 +85,7 @@ impl<T: Transport> Store<T> {
         check(&config, saved.as_ref())?;
 
         // Build each part on those before it.
+        // The saved members serve as seeds too, since the configured ones may have left.
         let members = saved.iter().flat_map(|ring| ring.addresses.values());
         let seeds = config.seeds.iter().chain(members).cloned().collect();
         let gossip = new_gossip(&config, &objects, seeds)?;
@@ -223,7 +224,8 @@ async fn take_part(changes: Arc<ChangeDriver<Duties>>, repair: Arc<Repair>) {
         () = repair.run() => {}
     }
 
-    // The program's server may go on, and this node's copies grow stale.
+    // The program's server may go on while this node's copies grow stale, so all requests are
+    // refused from now on.
     if let Err(error) = changes.host().routing.route_by(None, None) {
         tracing::error!(%error, "a node outside its cluster still answers");
     }
@@ -257,6 +259,7 @@ fn new_gossip(
 
 /// Refuses wrong settings now, and not when the seeds have answered.
 fn check(config: &Config, saved: Option<&SavedRing>) -> Result<(), Error> {
+    // The ring state is built only to validate the name and the numbers.
     let anybody = Member::new(NodeId(1));
     RingState::bootstrap(
         1,

@@ -1,4 +1,5 @@
-//! All calls of a store as bytes, for a transport of one method.
+//! Encodes all calls between the nodes of a `Store` as bytes, so that an application can connect
+//! them by implementing a single method. `OverBytes` sends the calls, and `Responder` answers them.
 //!
 //! A request and its response are MessagePack with the names of their fields, so that a later
 //! release can add some.
@@ -95,6 +96,7 @@ impl<B: ByteTransport> OverBytes<B> {
         let request = request.map_err(|error| ReplicaError::Unreachable(error.to_string()))?;
 
         let response = tokio::time::timeout(timeout, self.bytes.call(address, request.into()));
+        // `Unreachable` promises that the node has done nothing. After `Lost` it may have.
         let response = match response.await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {

@@ -2,6 +2,10 @@
 //! calls for, and the nodes that gossip counts as live.
 //!
 //! A node that is down stays in the ring, so a failure moves no data.
+//!
+//! A node's *mark* is the last stage of a membership change that it has entered. Each change of the
+//! routing begins a new *phase*, so that a stage can wait for the requests of earlier phases to
+//! end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
@@ -79,6 +83,7 @@ impl Routing {
     /// is polled.
     pub(super) async fn follow_liveness(self: Arc<Self>) {
         let mut news = self.gossip.version();
+        // This makes the first iteration run at once.
         news.mark_changed();
 
         while news.changed().await.is_ok() {

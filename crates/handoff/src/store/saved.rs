@@ -1,4 +1,6 @@
-//! Keeps a node's [`SavedRing`] in the `meta` entries of its store.
+//! Keeps a node's [`SavedRing`], its progress in membership changes, in the `meta` entries of its
+//! store, so that a restart continues there. A node's *mark* is the last stage of a membership
+//! change that it has entered.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Reads and writes of a store, of bytes with their siblings.
+//! The untyped reads, writes and deletes of a `Store`. A read returns all siblings as bytes, with
+//! the context that a write needs to replace them.
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Degrade, GetRequest, Options, PutRequest};

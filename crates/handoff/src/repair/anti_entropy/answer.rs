@@ -1,4 +1,9 @@
-//! Answers the requests of an anti-entropy exchange. Keeps no state between them.
+//! The responding side of anti-entropy: answers the requests of the replica that *leads* an
+//! exchange, and keeps no state between them.
+//!
+//! A *view* is a node's snapshot of the rings and the live nodes. An *entry* is a key with its
+//! whole state. A *listing* has the hashes of the leader's keys in some ranges. A bucket of the
+//! trees that is marked *suspect* is rebuilt from disk.
 
 use dynamokv_antientropy::{
     Difference, ExchangeRequest, ExchangeResponse, Listing, ListingDiff, Sums,
@@ -95,6 +100,7 @@ impl Repair {
     }
 }
 
+/// Compares a listing with this node's keys in the same ranges.
 fn difference(repair: &Repair, listing: &Listing) -> Result<Difference<Entry>, ReplicaError> {
     let capped = listing.bytes_max() > ANSWER_BYTES_MAX;
     if capped {

@@ -5,6 +5,9 @@
 //!
 //! Invariant: a pause ends after [`INTERVALS_MAX`] intervals at the latest, and with the first
 //! interval in which this node's copy has not changed.
+//!
+//! A *pair* is a partition and another replica of it. An *interval* is the time between two rounds
+//! of anti-entropy.
 
 use std::collections::BTreeMap;
 

@@ -5,6 +5,9 @@
 //! Of two owners of a partition, one *leads*: it sends the requests. A partition is being
 //! *refilled* while this node may have lost writes to it, and is *[busy](super::busy)* while it
 //! keeps changing.
+//!
+//! A *view* is a node's snapshot of the rings and the live nodes. Its `forgotten` partitions are
+//! those that are being refilled.
 
 use dynamokv_antientropy::{Prefix, Verdict};
 use dynamokv_coordinator::{ReplicaError, View};
@@ -101,6 +104,7 @@ async fn compare_each(
     repair_all(peer, differing, exchanges).await
 }
 
+/// Records that the peer has the same data in these partitions.
 fn note_same(peer: &ExchangePeer<'_>, partitions: &[PartitionId], exchanges: &SharedState) {
     let now = Instant::now();
     for partition in partitions {
@@ -134,6 +138,7 @@ async fn repair_all(
         peer.repair.comparisons.differs(pair, now);
     }
 
+    // Leave out the partitions that a refill postpones, and those that back off after a failure.
     let deferred = exchanges.with_refill(|refill| refill.deferred(peer.id, peer.view));
     let deferred = deferred.unwrap_or_default();
     differing.retain(|(partition, _)| !deferred.contains(partition));
@@ -187,7 +192,7 @@ async fn repair_isolating_failures(
     Ok(())
 }
 
-/// Returns whether another partition may succeed after this error.
+/// Returns whether a single partition may have caused the error, so that others may succeed.
 fn may_be_of_one(error: &Error) -> bool {
     use dynamokv_storage::Error as Storage;
     match error {

@@ -1,4 +1,6 @@
-//! Results of the exchanges that this node leads, for operators.
+//! Statistics of anti-entropy, for operators: when each *pair* (a partition and another replica of
+//! it) was last compared, since when it differs, and how much data was moved. They cover the
+//! exchanges that this node *leads*, which are those in which it sends the requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,11 +1,15 @@
 //! Rules out the items of a partition key that are equal on two nodes, by one hash for many of
 //! them.
 //!
-//! The leader cuts its items into pages, and compares the hash of each. It reads a page that
-//! differs again, in smaller parts. Writes that were in flight have arrived by then.
+//! The *leader*, the replica that sends the requests of anti-entropy, cuts its items into pages,
+//! and compares the hash of each. It reads a page that differs again, in smaller parts. Writes that
+//! were in flight have arrived by then.
 //!
 //! Invariant: the ranges have no gaps, so they also cover the items that only the peer has. A range
 //! is ruled out only if both nodes have read all of it and found the same hash.
+//!
+//! A *sum* is the XOR of the hashes of the items in a range of sort keys. `items.rs` repairs the
+//! ranges that remain.
 
 use std::ops::ControlFlow;
 
@@ -71,6 +75,7 @@ impl ItemSums {
         for RangeSum { to, sum } in self.ranges {
             let range = between(&from, &to);
             let (own, rest) = Summed::read(&repair.store, &item, range, PAGE_ITEMS)?;
+            // A range that was not read to its end counts as different.
             is_same.push(rest.is_none() && sum == own.sum.to_be_bytes());
             from = to;
         }

@@ -1,8 +1,9 @@
-//! Compares the items of a partition key with those of a peer.
+//! The step of anti-entropy that compares the items of a partition key with those of a peer, and
+//! repairs both sides.
 //!
-//! All of them have one token, which is the finest that Merkle trees and lists of hashes
-//! distinguish. There may be too many for one message, so they are compared page by page, in the
-//! order of their sort keys.
+//! All of them have one token (the hash of the partition key), which is the finest that Merkle
+//! trees and lists of hashes distinguish. There may be too many for one message, so they are
+//! compared page by page, in the order of their sort keys.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -46,6 +47,8 @@ impl ExchangePeer<'_> {
             repair: true,
         };
 
+        // The fence names the membership changes that this node knows. The comparison ends if it
+        // has changed.
         self.check_fence()?;
         let fence = self.view.fence;
         let call = |timeout| repair.send(self.id, fence, Request::FetchItems(scan), timeout);
@@ -72,6 +75,7 @@ impl ExchangePeer<'_> {
                 Some(state) => state,
                 None => self.read_large(&key).await?,
             };
+            // After concurrent writes each side lacks something, so the item is pushed too.
             if let Some(ours) = ours
                 && adds_to(&key, &ours.state, &state, hash)
             {

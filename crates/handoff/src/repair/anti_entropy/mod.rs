@@ -2,9 +2,9 @@
 //! differences. Replicas converge this way even if no client reads.
 //!
 //! Once an interval, [`run`] makes a [`comparison`] with every live [`peer`]; of two owners, one
-//! leads the exchange. Partitions that differ are repaired in both directions ([`partitions`]), and
-//! the other side answers ([`answer`](mod@answer)). A node that may lack writes counts in reads
-//! again after its [`Refill`].
+//! *leads* the exchange: it sends the requests. Partitions that differ are repaired in both
+//! directions ([`partitions`]), and the other side answers ([`answer`](mod@answer)). A node that
+//! may lack writes counts in reads again after its [`Refill`].
 //!
 //! Writes in flight look like differences. [`partition_sums`] and [`item_sums`] rule them out with
 //! few hashes, and a [`busy`] partition is compared less often.
@@ -12,6 +12,9 @@
 //! Rule: nothing is deleted here. States are merged, and a tombstone covers what it has deleted.
 //!
 //! The trees and the comparison itself are in `dynamokv_antientropy`.
+//!
+//! A *view* is a node's snapshot of the rings and the live nodes. `planted::is` switches on a
+//! deliberate bug, in tests only.
 
 mod answer;
 mod busy;
@@ -159,6 +162,7 @@ pub async fn run(repair: &Arc<Repair>, refill: Option<Box<dyn Refill>>) -> Error
             }
         }
         drop(idle);
+        // The pacer of background work learns the usual delay of requests while there is no work.
         repair.pace.observe();
 
         // A busy partition may never be found equal, but its known difference is repaired.

@@ -1,6 +1,7 @@
 //! Rules out the partitions that are equal on two nodes, by one hash for many of them.
 //!
-//! A *span* is a run of the partitions that both nodes own and one of them leads. A span whose
+//! A *span* is a run of the partitions that both nodes own and one of them *leads*, which means
+//! that it sends the requests of anti-entropy. Its *sum* is the XOR of their hashes. A span whose
 //! hashes differ is split, and its parts are compared in the next request. A write that was in
 //! flight has arrived by then, so it costs no further step.
 
@@ -96,6 +97,7 @@ impl ExchangePeer<'_> {
         is_left_out: impl Fn(&PartitionId) -> bool,
     ) -> Result<Narrowed, Error> {
         let led = led_by(self.repair, self.view, self.view.me, self.id);
+        // A span is sent as its first and last partition, so it must end at one that is left out.
         let mut spans = Vec::from_iter(led.split(is_left_out));
         spans.retain(|span| !span.is_empty());
         let mut narrowed = Narrowed::default();

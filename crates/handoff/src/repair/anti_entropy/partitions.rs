@@ -1,5 +1,10 @@
 //! Repairs partitions that differ. The Merkle trees narrow the difference to ranges; then both
 //! sides compare lists of hashes, page by page, and send each other what is missing.
+//!
+//! This is the side of the replica that sends the requests; `answer.rs` is the other. A *token* is
+//! the hash of a key. An *entry* is a key with its whole state. `apart` has the tokens of large
+//! entries that arrive separately, as hints or in a later round. Two limits slow the work:
+//! `exchanges.pace` is the configured rate, and `repair.pace` yields to the requests of clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -74,6 +79,8 @@ pub(super) async fn repair_partitions(
         }
 
         apart.extend(difference.apart.iter().copied());
+        // The lists name only the first item of a partition key. Collect those of both sides within
+        // this page, to compare the other items below.
         items.retain(|item| !rest.contains(item.token()));
         let found = difference.entries.iter().map(|entry| &entry.key);
         items.extend(found.filter(|key| key.sort().is_some()).cloned());
@@ -126,6 +133,7 @@ pub(super) async fn repair_partitions(
             .iter()
             .for_each(|range| repair.trees.mark_suspect(range));
     }
+    // A part of a tree is not built yet, so no partition counts as compared.
     if unknown {
         return Ok(());
     }
@@ -163,7 +171,8 @@ async fn pace(repair: &Repair, moved: TransferCounts) {
     repair.pace.step(keys as usize, bytes as usize).await;
 }
 
-/// Waits until the rate limit allows another page.
+/// Waits until the rate limit allows another page, and reserves a full one. The caller corrects
+/// that by the real size.
 async fn wait_for_rate_limit(exchanges: &SharedState) {
     loop {
         let now = Instant::now().into_std();
@@ -200,6 +209,7 @@ fn list(
     for range in left.iter().take(LISTED_ITEMS) {
         moment.walk_first_items(range, None, |walked| {
             let token = walked.key.token();
+            // A list ends only between tokens, since its ranges must be covered completely.
             let passed = items.last().is_some_and(|last| last.token < token);
             if passed && (items.len() >= items_max || bytes >= LISTED_BYTES) {
                 full = true;

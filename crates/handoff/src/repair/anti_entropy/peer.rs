@@ -1,4 +1,8 @@
-//! The requests that a comparison sends to its peer.
+//! The requests that one round of anti-entropy sends to the other replica, with their timeouts.
+//!
+//! A *view* is a node's snapshot of the rings and the live nodes. Its *fence* names the membership
+//! changes that the node knows. A comparison ends when the fence changes, since the two nodes may
+//! no longer share the same partitions.
 
 use std::time::Duration;
 
@@ -37,6 +41,7 @@ impl ExchangePeer<'_> {
         let call = |timeout| repair.send(id, view.fence, request, timeout);
         let answer = repair.call_reported(id, ANSWER_TIMEOUT, call).await?;
 
+        // Only a call that has carried data shows how fast the link is.
         let has_data = match &answer {
             ExchangeResponse::Difference(difference) => !difference.entries.is_empty(),
             answer => matches!(answer, ExchangeResponse::Taken),

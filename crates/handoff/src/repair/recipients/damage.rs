@@ -1,6 +1,7 @@
 //! Replaces damaged records of this node with the copies that the owners of their keys have.
 //!
-//! Anti-entropy does so for the partitions that a node owns, but with one other owner at a time.
+//! Hint delivery and cleanup need this, since they cannot send a record that is unreadable.
+//! Anti-entropy mends only the partitions that a node owns, with one other owner at a time.
 
 use std::time::Duration;
 

@@ -4,6 +4,10 @@
 //! A node that has left the ring cannot wait, and gives the hint to a fallback if there is one.
 //!
 //! Invariant: an entry is handed over only if each recipient has it, or a hint for it exists.
+//!
+//! Hint delivery and cleanup use this. An *entry* is a key with its whole state. A node is *away*
+//! if it is down, or if requests avoid it although it is live. A *view* is a node's snapshot of the
+//! rings and the live nodes. `planted::is` switches on a deliberate bug, in tests only.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +33,7 @@ pub(in crate::repair) struct Handover<'a> {
 }
 
 impl<'a> Handover<'a> {
-    /// Takes the nodes that are down or avoided for away. O(members).
+    /// Creates a handover in which the nodes that are down or avoided count as away. O(members).
     pub(in crate::repair) fn new(repair: &'a Repair, view: &'a View) -> Self {
         let rings = [&view.current].into_iter().chain(&view.next);
         let members = rings
@@ -80,6 +84,8 @@ impl<'a> Handover<'a> {
         }
 
         let strays = self.repair.host.strays(self.view)?;
+        // The host forbids sending these copies. The caller deletes those that are reported as
+        // handed over.
         if strays != Strays::Send {
             return Ok(vec![strays == Strays::Discard; entries.len()]);
         }
@@ -133,6 +139,8 @@ impl<'a> Handover<'a> {
         let token = entry.key.token();
         let fallbacks = self.view.fallbacks(token, &self.view.write_sets(token));
 
+        // Each fallback takes one target. A joining node is skipped while its change can still be
+        // aborted, since the hint would be lost with it.
         let mut waiting = targets;
         for fallback in fallbacks {
             if let [target, others @ ..] = waiting

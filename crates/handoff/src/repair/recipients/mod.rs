@@ -1,4 +1,9 @@
-//! Sends entries to the nodes that must have them, and asks the owners for damaged ones.
+//! Sends entries to the nodes that must have them, their *recipients*, for hint delivery and
+//! cleanup. An *entry* is a key with its whole state.
+//!
+//! A batch that fails is split until the entry that causes the failure is found. An *offer* sends
+//! only hashes first, to learn which entries the recipient has. `planted::is` switches on a
+//! deliberate bug, in tests only.
 
 pub(super) mod damage;
 pub(super) mod handover;
@@ -153,6 +158,7 @@ impl Recipient<'_> {
         let stored = self
             .send_states(&offer::lacking(entries, &accepted))
             .await?;
+        // `stored` has a flag only for each entry that was sent.
         let open = accepted.iter_mut().filter(|is_held| !**is_held);
         for (is_accepted, is_stored) in open.zip(stored) {
             *is_accepted = is_stored;
@@ -160,7 +166,7 @@ impl Recipient<'_> {
         Ok(accepted)
     }
 
-    /// Sends a large entry in parts.
+    /// Sends entries in one message, or a single large entry in parts.
     async fn send_states(&self, entries: &[Entry]) -> Result<Vec<bool>, ReplicaError> {
         match entries {
             [] => Ok(Vec::new()),

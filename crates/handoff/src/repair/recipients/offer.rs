@@ -1,4 +1,5 @@
-//! Offers entries by their hashes, so that a node is not sent what it has already.
+//! Offers entries by their hashes, so that a node is not sent what it has already. An *entry* is a
+//! key with its whole state.
 //!
 //! The recipient treats each state that it has as if it had arrived: it merges its own copy, and
 //! waits for the sync. An offer only saves traffic. If it fails, or the recipient is of a release
@@ -109,6 +110,7 @@ fn equal_copy(repair: &Repair, view: &View, key: ObjectKey, offered: StateHash) 
     // Unlike a get, this does not push the keys of clients out of the cache.
     let found = repair.store.update_locked(&key, |found, _| {
         let (state, hash) = found?;
+        // `planted::is` switches on a deliberate bug, in tests only.
         (hash == offered || planted::is("any-hash-accepted")).then(|| state.clone())
     });
     let state = found.ok()?.output?;

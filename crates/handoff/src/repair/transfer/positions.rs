@@ -1,5 +1,8 @@
 //! Saves in the store how far the transfer of each partition has come, so that a restart resumes
 //! there.
+//!
+//! Each partition has one metadata entry: the name of the membership change, a newline, and the
+//! encoded `Positions`. The name keeps a later change from using the progress of an earlier one.
 
 use std::fmt::Display;
 

@@ -1,4 +1,5 @@
-//! Reads pages of partitions for other nodes: the source's side of a transfer.
+//! Reads pages of partitions for other nodes: the side of the previous owner, the *source*, in the
+//! transfer of partitions to a node that gains them by a membership change.
 //!
 //! The source keeps no cursor: each request names its partitions and the key after which it
 //! continues. An object that is too large for a page goes by hinted handoff instead. What the new
@@ -188,6 +189,8 @@ fn has_other_source(view: &View, new_owner: NodeId, partition: PartitionId) -> b
     let zone = next.member(new_owner).map(|member| &member.zone);
     let mut members = owners.iter().filter_map(|id| view.current.member(*id));
 
+    // A new owner that takes this node's place reads from it alone, unless its own zone has an
+    // owner and this node is in another.
     let is_replaced = !next.owns(view.me, partition) && !owners.contains(&new_owner);
     let has_nearer = !view.shares_zone(new_owner) && members.any(|owner| Some(&owner.zone) == zone);
     !is_replaced || has_nearer

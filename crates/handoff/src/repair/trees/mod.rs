@@ -1,7 +1,9 @@
 //! Keeps the Merkle trees in step with the store. They are updated by each write, saved at a clean
 //! stop, and otherwise rebuilt from disk while the node serves.
 //!
-//! The trees are `dynamokv_antientropy::HashTrees`.
+//! The trees are `dynamokv_antientropy::HashTrees`. They are rebuilt by *buckets*, which are 4,096
+//! equal ranges of key hashes. When there is nothing to rebuild, the same task *scrubs*: it reads
+//! the store to find damaged records.
 
 mod scrub;
 
@@ -83,6 +85,8 @@ pub fn load(trees: &HashTrees, store: &ObjectStore) -> bool {
     let loaded = || -> Option<()> {
         let saved_by = store.meta_get(SAVED_BY).ok()??;
         let saved_by = u64::from_be_bytes(saved_by.as_ref().try_into().ok()?);
+        // The generation counts the openings of the store. The trees are valid only if the run just
+        // before this one has saved them, and has stopped cleanly.
         (store.opened() == Opened::Clean && saved_by.checked_add(1) == Some(store.generation()))
             .then_some(())?;
         for part in 0..SAVED_PARTS {
@@ -228,6 +232,7 @@ impl<'a> Count<'a> {
     fn begin(store: &'a ObjectStore, trees: &'a HashTrees, buckets: Range<usize>) -> Self {
         let range = trees.range_of(&buckets);
         let (ready, _) = trees.ready_share();
+        // The average of the buckets that are built so far.
         let keys_expected = trees.keys(Prefix::ROOT) / ready.max(1) as u64;
         let (recount, moment) =
             store.quiescent_snapshot(|| trees.begin_rebuild(buckets, keys_expected));

@@ -8,6 +8,10 @@
 //! once it has taken [`SLOW_FOR`], so that no amount of data stays unread for much longer than it
 //! must. The first pass over an existing store hurries too, or a node that restarts often would
 //! never reach its end.
+//!
+//! A *pass* reads everything once: in the order of the files if the storage engine can do that, or
+//! else in that of the keys, by *buckets* (ranges of key hashes). A *loss* is a record that the
+//! engine itself has found unreadable.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -149,6 +153,7 @@ impl<'a> Scrub<'a> {
             position,
             bytes,
         });
+        // The size of a pass is known only at its end. Until then, that of the tables stands in.
         let mut total = bytes;
         if self.pass.is_none() {
             self.due = self.due.max(began + self.interval * PASS_INTERVALS);
@@ -174,6 +179,7 @@ impl<'a> Scrub<'a> {
         }
         let bytes = bytes + self.check_registers(ring, range)?;
         self.buckets = fitting(count, bytes);
+        // A pass takes at least `PASS_INTERVALS`, and this step takes its share of them.
         let share = self.interval * PASS_INTERVALS * count as u32 / all as u32;
         self.due = now + share.max(self.pause_after(bytes, KEY_BYTES_PER_SECOND, now));
         if self.bucket == all {
