@@ -84,6 +84,7 @@ impl Balance {
 /// of everything.
 fn shares(placement: &(impl Placement + ?Sized)) -> BTreeMap<NodeId, NodeLoad> {
     let mut by_weight: Vec<_> = placement.members().iter().collect();
+    // The heaviest members come first, since only they can exceed one copy.
     by_weight.sort_by_key(|member| core::cmp::Reverse(member.weight));
     let mut copies = placement.replication_factor().min(by_weight.len()) as f64;
     let mut weights: f64 = by_weight.iter().map(|m| f64::from(m.weight.get())).sum();
@@ -111,6 +112,7 @@ fn shares(placement: &(impl Placement + ?Sized)) -> BTreeMap<NodeId, NodeLoad> {
     loads
 }
 
+/// Returns the share of each member within the limits of the zones, as a fraction of all tokens.
 fn feasible(placement: &(impl Placement + ?Sized)) -> BTreeMap<NodeId, f64> {
     let members = placement.members();
     let spread = Spread::new(members, placement.replication_factor());

@@ -1,3 +1,5 @@
+//! The error type of this crate: invalid input for building, restoring or comparing rings.
+
 use crate::{Member, NodeId, PartitionRing, TokenRing};
 use alloc::string::String;
 

@@ -1,4 +1,7 @@
-//! A stable hash that tells different rings apart.
+//! The *fingerprint* of a ring: a stable hash of everything that its placement depends on. By it,
+//! nodes check that they have the same ring without sending it.
+//!
+//! Members are named by their *number*, which is their position in the order of ids.
 
 use xxhash_rust::xxh3::Xxh3;
 

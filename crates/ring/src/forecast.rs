@@ -1,4 +1,5 @@
-//! Previews a membership change.
+//! Previews a membership change without making it: which replicas would move, and how well the next
+//! ring would be balanced and spread over the zones.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -99,6 +100,7 @@ fn least_moves(current: &PartitionRing, next: &PartitionRing) -> usize {
     vacant.max(lacking.sum())
 }
 
+/// Returns the zones that have several copies of a partition, with these partitions.
 fn crowded(ring: &PartitionRing) -> BTreeMap<Zone, BTreeSet<PartitionId>> {
     let mut crowded: BTreeMap<Zone, BTreeSet<PartitionId>> = BTreeMap::new();
     for partition in ring.partition_ids() {

@@ -1,4 +1,5 @@
-//! Which rings serve reads and writes while the members change.
+//! Which rings serve reads and writes during a membership change. There are two then: the *current*
+//! ring, and the *next* one, which has the new members. The stage of the change selects among them.
 
 /// The rings whose owners must have a write while the members change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,3 +1,5 @@
+//! The input from which a ring is built: its members, each with a weight and a zone.
+
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::fmt;

@@ -1,3 +1,5 @@
+//! A member that is identified by a name instead of a numeric id, as the input of a `NamedRing`.
+
 use alloc::string::String;
 use core::num::NonZeroU32;
 

@@ -1,4 +1,6 @@
-//! Finds the name of a member by its id, usually without a search.
+//! Finds the name of a member of a `NamedRing` by its id, usually without a search. A *slot* is a
+//! cell of a hash table without collision handling: if it points to another member, a binary search
+//! follows.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

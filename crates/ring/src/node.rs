@@ -1,3 +1,5 @@
+//! The id of a node, and its text form of 16 hexadecimal digits.
+
 use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
@@ -80,4 +82,5 @@ impl FromStr for NodeId {
 }
 
 const DIGITS: usize = 16;
+/// Greatest number of characters of an invalid id that an error repeats.
 const SHOWN_MAX: usize = 32;

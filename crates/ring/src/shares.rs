@@ -1,4 +1,9 @@
 //! Computes how many replicas each node should hold, and the rate with which it competes for them.
+//!
+//! The number is the node's *share*. The *rate* is its weight in rendezvous hashing: the greater it
+//! is, the more often the node's random *draw* wins a partition. Both are fixed-point integers, so
+//! that every machine computes the same ring. The ring has `2^bits` partitions, and `whole` is the
+//! share of a node with a copy of each.
 
 use crate::Member;
 use crate::partition_ring::rendezvous::{LOG_BITS, RATE_BITS, neg_log2};
@@ -52,6 +57,7 @@ pub(crate) fn shares(members: &[Member], spread: &Spread, bits: u32) -> Vec<u64>
 /// its rate by weight.
 pub(crate) fn rates(members: &[Member], spread: &Spread, shares: &[u64], bits: u32) -> Vec<u64> {
     let whole = 1u64 << (bits + SHARE_BITS);
+    // A zone may take several copies of a partition, so the nodes compete one by one.
     if spread.even > 0 {
         return shares.iter().map(|&share| rate(share, whole)).collect();
     }
@@ -89,10 +95,12 @@ fn rate(share: u64, whole: u64) -> u64 {
         return one * u64::from(ALWAYS_BITS);
     }
     let left = ((u128::from(left) << u64::BITS) / u128::from(whole)) as u64;
+    // Above the bend the rate is 3/4 + ln(1 / (4 (1 - p))) / 4, which continues the line.
     let doublings = (neg_log2(left) >> (LOG_BITS - RATE_BITS)) - 2 * one;
     (one - one / 4) + ((u128::from(doublings) * LN_2_QUARTER) >> RATE_BITS) as u64
 }
 
+/// The weight of a zone or a member, and the limits of its share.
 struct Bounds {
     weight: u64,
     least: u64,

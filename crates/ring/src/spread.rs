@@ -1,4 +1,8 @@
 //! Spreads the replicas of a partition over distinct zones.
+//!
+//! `Spread` has the limits that follow from the members, and `Picks` enforces them while the owners
+//! of one partition are chosen. Members are named by their *number*, which is their position in the
+//! order of ids. Zones are numbered as they first occur.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -42,6 +46,7 @@ impl Spread {
         }
         let copies = replicas.min(members.len());
         let dealt = |rounds: u32| sizes.iter().map(|&size| size.min(rounds)).sum::<u32>();
+        // The last round counts as `extras` even if it is complete.
         let even = (0..copies as u32)
             .take_while(|&rounds| dealt(rounds + 1) < copies as u32)
             .count() as u32;

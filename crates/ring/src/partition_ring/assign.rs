@@ -4,6 +4,10 @@
 //! [Rendezvous hashing](super::rendezvous) gives each node a pseudo-random *cost* for each
 //! partition. The cheapest nodes own the partition, unless they are *full*: they already hold their
 //! fair share of replicas, plus a few percent of *slack*. The ring has `2^bits` partitions.
+//!
+//! Members are named by their *number*, which is their position in the order of ids. `Picks`
+//! collects the owners of one partition, and *admits* a member only if its zone may take another
+//! copy.
 
 use super::rendezvous::{Permutation, RendezvousNode};
 use crate::shares::SHARE_BITS;
@@ -98,7 +102,8 @@ pub(super) fn fill(
     }
 }
 
-/// The number of partitions of a cluster never changes, so no membership change crosses this limit.
+/// Returns the slack for a ring of 2^`bits` partitions. The number of partitions of a cluster never
+/// changes, so no membership change crosses this limit.
 fn slack_percent(bits: u32) -> u64 {
     if bits > BITS_OF_MANY {
         SLACK_PERCENT_OF_MANY
@@ -204,6 +209,7 @@ impl Candidates {
                     .map(move |(partition, cost)| (partition, Candidate { cost, member }))
             })
             .collect();
+        // Group the candidates by partition with a counting sort, and then sort each group by cost.
         let mut starts = vec![0u32; (1 << bits) + 1];
         for (partition, _) in &found {
             starts[*partition as usize + 1] += 1;
@@ -269,7 +275,7 @@ const BITS_OF_MANY: u32 = 14;
 /// Seed of the order in which partitions choose.
 const ORDER_SEED: u64 = 0x6479_6e61_6d6f_6b76;
 const CANDIDATES_PER_COPY: usize = 5;
-/// If more than this fraction of all positions is vacant, candidates are computed.
+/// If more than one in this many positions is vacant, candidates are computed.
 const PREPARED_PART: usize = 64;
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! Moves partitions from members above their quotas to members below, with the fewest moves. The
 //! *quota* of a member is the number of replicas that it must hold.
+//!
+//! This is a step of `rebalance.rs`. `owners` has the *list* of owners of each partition, one after
+//! the other. Members are named by their *number*, which is their position in the order of ids. A
+//! *giver* is above its quota, and a *taker* below. `Picks` checks that a list respects the zones.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -107,6 +111,8 @@ impl<'a> Table<'a> {
             let mut passed = true;
             while passed {
                 passed = false;
+                // A giver stays in the list while it is above its quota, unless it has nothing that
+                // this zone could take.
                 givers.retain(|&giver| {
                     let wanted = self.exceeds(giver) && self.lacks(taker);
                     let step = wanted.then(|| self.best_step(giver, taker)).flatten();
@@ -146,6 +152,7 @@ impl<'a> Table<'a> {
 
     /// Returns the shortest paths from a member above its quota to the nearest ones below.
     fn chains(&mut self, giver: u32) -> Option<Chains> {
+        // The members that the search has not reached yet, by zone.
         let mut rest: Vec<Vec<u32>> = vec![Vec::new(); self.spread.sizes.len()];
         for (&zone, member) in self.spread.zone_of.iter().zip(0..) {
             if member != giver {
@@ -196,6 +203,7 @@ impl<'a> Table<'a> {
                     hops.map(|(from, to)| self.best_step(from, to)).collect();
                 let Some(steps) = steps else { break };
                 for step in steps {
+                    // An earlier step of the path may have changed the list of this partition.
                     if self.may_pass(step) {
                         self.pass(step);
                     }

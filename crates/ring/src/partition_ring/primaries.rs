@@ -1,4 +1,8 @@
-//! Balances the first positions of the lists without changing the owners.
+//! Balances how often each member is the *primary*, the first in a partition's list of owners. It
+//! only reorders the lists, so no data moves. This is the last step of `rebalance.rs`.
+//!
+//! `owners` has the lists one after the other, each with `copies` members. Members are named by
+//! their *number*, which is their position in the order of ids.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -67,6 +71,8 @@ impl<'a> Table<'a> {
         self.shortest(spare.collect(), below)
     }
 
+    /// Searches breadth-first from the members `from` to one for which `is_end` holds. Each step
+    /// makes another owner the primary of a partition.
     fn shortest(&self, from: Vec<u32>, is_end: impl Fn(u32) -> bool) -> Option<Vec<Step>> {
         let mut step_to: Vec<Option<Step>> = vec![None; self.held.len()];
         let mut reached = vec![false; self.held.len()];
@@ -109,10 +115,12 @@ impl<'a> Table<'a> {
         self.firsts[step.to as usize].push(step.partition);
     }
 
+    /// Returns the number of partitions whose primary the member is.
     fn first(&self, member: u32) -> u32 {
         self.firsts[member as usize].len() as u32
     }
 
+    /// Returns the member's fair number of first positions, rounded down. `most` rounds it up.
     fn least(&self, member: u32) -> u32 {
         self.held[member as usize] / self.copies as u32
     }

@@ -44,6 +44,7 @@ pub(super) fn quotas(shares: &[u64], held: &[u32], spread: &Spread, bits: u32) -
     quotas
 }
 
+/// A zone or a member whose share is rounded, with the replicas that it holds now and its limits.
 struct Party {
     /// Fixed-point number with [`SHARE_BITS`] fractional bits.
     share: u64,
@@ -58,6 +59,7 @@ fn round(parties: &[Party], total: u32) -> Vec<u32> {
     let mut rounded: Vec<u32> = parties.iter().map(whole).collect();
     let mut left = total.saturating_sub(rounded.iter().sum());
     let mut order: Vec<usize> = (0..parties.len()).collect();
+    // Round up first those that hold more than their share already, then the greatest fractions.
     order.sort_by_key(|&place| {
         let party = &parties[place];
         let fraction = party.share & ((1 << SHARE_BITS) - 1);

@@ -1,6 +1,9 @@
 //! Computes the table after a membership change from the previous one, with the fewest moves, for
 //! `PartitionRing::next`. The nodes of DynamoKV do not use it: their table depends on the members
 //! alone, see `assign.rs`.
+//!
+//! Members are named by their *number*, which is their position in the order of ids. The ring has
+//! `2^bits` partitions.
 
 use super::assign::{VACANT, fill};
 use super::quotas::quotas;

@@ -4,11 +4,12 @@
 //! Each node has a cost for each partition, drawn from an exponential distribution whose rate grows
 //! with the weight of the node. The cheapest nodes own the partition. The draws of a node are not
 //! independent: a permutation of the partitions, which depends only on the id of the node, gives
-//! each partition its own stratum. So every node has exactly one draw in each Q-th of the
-//! distribution, and only the competition with other nodes is left to chance. With three replicas,
-//! the variance of what a node holds is a third of that with independent draws. A draw still
-//! depends only on one node and one partition, so a new node takes partitions from the others and
-//! causes no moves between them.
+//! each partition its own *stratum*, one of Q equally likely parts of the distribution, where Q is
+//! the number of partitions. So every node has exactly one draw in each Q-th of the distribution,
+//! and only the competition with other nodes is left to chance. With three replicas, the variance
+//! of what a node holds is a third of that with independent draws. A draw still depends only on one
+//! node and one partition, so a new node takes partitions from the others and causes no moves
+//! between them.
 
 use crate::NodeId;
 use core::f64::consts::LN_2;
@@ -42,6 +43,7 @@ impl RendezvousNode {
     /// others.
     pub(super) fn within(&self, limit: u64) -> impl Iterator<Item = (u32, u64)> + '_ {
         let strata = 1u32 << self.permutation.bits;
+        // A higher stratum costs less, so the search ends at the first whose best draw is too dear.
         (0..strata)
             .rev()
             .take_while(move |&stratum| {
@@ -202,6 +204,7 @@ const COST_SHIFT: u32 = LOG_BITS + 63 - RATE_BITS - COST_BITS;
 fn half_to(x: f64) -> f64 {
     let whole = (x as u64).min(1_022);
     let part = x - whole as f64;
+    // A cubic approximation of 2^-part.
     let power = 1.0 - part * (LN_2 - part * (0.240_2 - part * (0.055_5 - part * 0.008_5)));
     // A float with only this exponent.
     power * f64::from_bits((1_023 - whole) << 52)

@@ -1,5 +1,8 @@
 //! The table of a ring as bytes, for programs that use [`PartitionRing::next`]. DynamoKV uses
 //! [`PartitionRing::new`], which needs only the members.
+//!
+//! The bytes are the owners of each partition in order. Each is a little-endian *member number*:
+//! the position of the member in the order of ids.
 
 use alloc::vec::Vec;
 

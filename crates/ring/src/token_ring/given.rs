@@ -39,6 +39,7 @@ impl TokenRing {
 
         let mut tokens = Vec::new();
         for (Member { id, .. }, given) in listed {
+            // A virtual node names its member by its position in the order of ids.
             let member = members.partition_point(|other| other.id < id) as u32;
             for token in given {
                 if tokens.len() as u64 == Self::TOKENS_MAX {
