@@ -1,4 +1,7 @@
-//! How a gateway tells the nodes which keyspaces its Redis databases have.
+//! The request by which a gateway tells the nodes which keyspaces its Redis databases use.
+//!
+//! It has no operation of its own. It is sent as a get without a key, with its text in the field
+//! `program`, which otherwise carries encoded Redis commands.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
-//! The program on whose behalf a request is served.
+//! The sender of a request, as a `Store` sees it: the trait by which the store checks the sender's
+//! roles, and by which a proxy passes the sender's identity on to a node.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The cluster for which a request is meant. An address does not tell, since a node of another
-//! cluster may have taken it over.
+//! The header by which a client names the cluster for which its request is meant, and the check of
+//! it. An address alone does not tell, since a node of another cluster may have taken it over.
 
 use crate::{ErrorKind, Failure, Reason};
 

@@ -1,4 +1,5 @@
-//! The record in which a node gossips its cluster settings.
+//! The settings of the whole cluster as one versioned record, with the text form in which a node
+//! gossips it. The records have a total order, so that all nodes converge on the same one.
 
 use std::collections::BTreeMap;
 use std::fmt;

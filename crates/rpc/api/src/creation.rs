@@ -1,4 +1,8 @@
 //! The request that creates a keyspace.
+//!
+//! It has no operation of its own. It is sent as a get without a key, with the settings in the
+//! field `program`, which otherwise carries encoded Redis commands. *Words* are the text form of
+//! `KeyspaceSettings`, such as `strict ttl-s=60`.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! The keyspaces of the numbered databases of Redis.
+//! Maps the numbered databases that Redis clients choose by `SELECT` to keyspaces, and back.
 
 /// The keyspace of database 0.
 pub const FIRST_DATABASE: &str = "redis";
@@ -22,5 +22,6 @@ pub fn database_number(keyspace: &str) -> Option<u32> {
         Some(digits) => digits.parse().ok()?,
         None => 0,
     };
+    // The way back refuses other names, and spellings such as `redis-db-01`.
     (database_keyspace(number)? == keyspace).then_some(number)
 }

@@ -1,4 +1,6 @@
-//! Failures, with all that a program may act on as fields.
+//! The error of a client's request, in the same form for every protocol. All that a caller may act
+//! on is a field, so that no caller needs to parse the message. The *kind* says what is known of
+//! the effect, and the *reason* names the cause.
 
 use std::fmt;
 
@@ -112,7 +114,8 @@ reasons! {
     NotANumber "not_a_number"
     /// The result of the increment would be outside its bounds.
     OutOfBounds "out_of_bounds"
-    /// The write was settled before it was applied, so it never will be.
+    /// The caller has settled the write (asked for its final outcome) before it was applied, so it
+    /// never will be.
     Settled "settled"
     /// The key no longer has the answer to the write, so its outcome stays unknown.
     Forgotten "forgotten"
@@ -288,6 +291,7 @@ impl From<dynamokv_storage::Error> for Failure {
     }
 }
 
+/// Returns the reason for an error of the coordinator, and the limit that was exceeded.
 fn cause(error: &Error) -> (Reason, Option<u64>) {
     match error {
         Error::Quorum { limit, .. } => (Reason::Quorum, Some(*limit as u64)),

@@ -1,4 +1,8 @@
-//! Mutations written as flags, and the conversion in both directions. A new action gets no flag.
+//! `Write`, the flat form of a `Mutation`, and the conversion in both directions. It has a flag for
+//! each action, as the message of a gRPC put does. A new action gets no flag.
+//!
+//! A *touch* changes only the TTL. To *settle* a write is to ask for its final outcome, and to
+//! prevent it if it was not applied. A *program* is a list of encoded Redis commands for one key.
 
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ const LISTED_APART: [&str; 5] = [
 const ON: &str = "on";
 
 const QUORUM_MAX: u32 = 16;
-/// The same limits as those of a request.
+/// The limits of a TTL and of a value, which are the same as in a request.
 const TTL_S_MAX: u64 = 3_650 * 24 * 3_600;
 const VALUE_BYTES_MAX: u64 = 64 << 20;
 /// Greatest number of characters of a caller's text that an error repeats.
@@ -70,7 +70,7 @@ pub struct KeyspaceSettings {
     /// The keyspace must be empty, and refuses requests until all members have checked that. No
     /// operator sets it.
     pub pending: bool,
-    /// R. It is never [`ZoneQuorum::EachZone`].
+    /// The read quorum, R. It is never [`ZoneQuorum::EachZone`].
     pub read_quorum: Option<KeyspaceQuorum>,
     /// Redis clients may write although the keyspace keeps siblings, where commands are weaker.
     pub redis_siblings: bool,
@@ -85,7 +85,7 @@ pub struct KeyspaceSettings {
     pub ttl_s: Option<u64>,
     /// Greatest value in bytes.
     pub value_bytes_max: Option<u64>,
-    /// W.
+    /// The write quorum, W.
     pub write_quorum: Option<KeyspaceQuorum>,
 }
 
@@ -98,7 +98,7 @@ fn whole_seconds(time: Duration) -> NonZeroU64 {
 }
 
 impl KeyspaceSettings {
-    /// The value of the cluster setting that orders to drop the keyspace.
+    /// The value of the cluster setting that tells the members to drop the keyspace.
     pub const DROP: &str = "drop";
 
     /// Returns the settings of a keyspace in which the last write wins, as for sessions and flags.
@@ -163,7 +163,8 @@ impl KeyspaceSettings {
 
     /// Describes each setting in which a keyspace differs from what a creation has `asked` for.
     pub fn differences(mut self, asked: Self) -> Vec<String> {
-        // No caller sets the first, and an upgrade sets the second.
+        // These are no differences: no caller sets `pending`, and an upgrade may have set
+        // `redis_siblings`.
         self.pending = asked.pending;
         self.redis_siblings &= asked.redis_siblings;
 
@@ -193,12 +194,12 @@ impl KeyspaceSettings {
         self.write_quorum?.copies()
     }
 
-    /// Returns R, if it has a name.
+    /// Returns R, if it depends on zones, such as `local`.
     pub fn read_zones(&self) -> Option<ZoneQuorum> {
         self.read_quorum?.zones()
     }
 
-    /// Returns W, if it has a name.
+    /// Returns W, if it depends on zones, such as `local`.
     pub fn write_zones(&self) -> Option<ZoneQuorum> {
         self.write_quorum?.zones()
     }

@@ -1,4 +1,8 @@
-//! The operations that change one key or item.
+//! The operations that change one key or item: put, delete, touch, increment, a *program* of Redis
+//! commands, and *settle*, which decides a write whose outcome is unknown.
+//!
+//! An *attempt* is one sending of a mutation. Its fields let a node recognize a retry, and refuse
+//! an attempt that arrives too late.
 
 use std::time::Duration;
 

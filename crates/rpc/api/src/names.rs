@@ -1,4 +1,4 @@
-//! The names of nodes, for messages that people read.
+//! Replaces the ids of nodes by their names, in messages that people read.
 
 use std::collections::BTreeMap;
 
@@ -43,6 +43,7 @@ impl NodeNames {
     /// Returns the text with names in place of ids. The crates that write most messages know only
     /// ids. O(length).
     pub fn in_text(&self, text: &str) -> String {
+        // An id is a run of exactly 16 hexadecimal digits.
         let is_gap = |letter: char| !letter.is_ascii_hexdigit();
         let mut named = String::with_capacity(text.len());
         for piece in text.split_inclusive(is_gap) {

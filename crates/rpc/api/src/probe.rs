@@ -1,4 +1,6 @@
-//! Requests that ask a node about itself.
+//! Probes: requests that ask a node whether it is ready or healthy. A probe is sent as a get
+//! without a key, with its name in the field `program`, which otherwise carries encoded Redis
+//! commands.
 
 use bytes::Bytes;
 

@@ -1,4 +1,7 @@
 //! The requests that a [`Store`](crate::Store) serves, independent of any wire protocol.
+//!
+//! A *program* is a list of encoded Redis commands for one key. A *token* in a listing is the hash
+//! that places a key on the ring.
 
 use std::time::Duration;
 
@@ -232,6 +235,7 @@ impl Request {
     /// # Errors
     /// The timeout has passed: the caller has stopped waiting, so the request must not start.
     pub fn charge(&mut self, waited: Duration) -> Result<(), Failure> {
+        // The age of a retry includes the wait.
         if let Operation::Mutation(Mutation {
             attempt: Attempt { age: Some(age), .. },
             ..
@@ -245,7 +249,7 @@ impl Request {
             // Zero stays, so that the store refuses it as invalid.
             Some(timeout) if timeout.is_zero() => {}
             Some(timeout) if *timeout <= waited => return Err(self.unsent(Error::TooLate.into())),
-            // As does a timeout above the limit.
+            // A timeout above the limit stays too, for the same reason.
             Some(timeout) if *timeout <= Method::TIMEOUT_MAX => *timeout -= waited,
             _ => {}
         }
@@ -269,7 +273,7 @@ impl Operation {
 }
 
 impl ListKeys {
-    /// The start of a [cursor](Self::from_token) that is a token.
+    /// The prefix that marks a [cursor](Self::from_token) as a token.
     pub const TOKEN_PREFIX: &[u8] = b"token/";
 
     /// Creates a listing of the keys whose tokens are above this one, in the order of the tokens;
@@ -281,7 +285,7 @@ impl ListKeys {
         }
     }
 
-    /// Returns the token at which the page has ended whose cursor this listing has.
+    /// Returns the token at which the previous page has ended, as read from its cursor.
     pub fn position(&self) -> Option<u64> {
         self.cursor.first_chunk().copied().map(u64::from_be_bytes)
     }

@@ -1,4 +1,4 @@
-//! Idempotency keys that name a slot and a rising number.
+//! Generates the idempotency keys of a client, each of which names a slot and a rising number.
 //!
 //! A caller uses one *slot* for each write that it has in progress, and reuses it with the next
 //! number once the outcome is known. That bounds what a linearizable key must remember of the
@@ -35,8 +35,8 @@ struct Pool {
     free: Vec<Ticket>,
 }
 
-/// A slot with the number of one write. If it is dropped, the slot is not used again, so the write
-/// can still be retried or settled.
+/// A slot with the number of one write. If it is dropped, the slot is not used again, so the caller
+/// can still retry the write, or ask for its outcome.
 #[derive(Debug)]
 pub struct Ticket {
     name: u64,

@@ -1,4 +1,5 @@
-//! The trait that serves requests.
+//! `Store`, the interface between the protocol front ends and whatever serves their requests: a
+//! node, or a client that passes them on, as in a gateway.
 
 use std::sync::Arc;
 
@@ -84,7 +85,7 @@ pub fn concurrently<'a, F>(
 where
     F: Future<Output = Outcome> + Send + 'a,
 {
-    // Made in its box: such a future has kilobytes, and would be copied at each step.
+    // The future is built in its box: it has kilobytes, and would be copied at each move.
     let mut start = |(index, request)| {
         let served = Box::write(Box::new_uninit(), serve(request));
         Box::into_pin(served).map(move |outcome| (index, outcome))

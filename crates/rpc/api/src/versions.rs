@@ -1,4 +1,9 @@
-//! The versions of linearizable keys, as their contexts name them.
+//! Converts between the version of a linearizable key and its context, so that a client that knows
+//! only contexts can compare and set.
+//!
+//! A context is a version vector, with a counter for each *actor* (writer). That of a linearizable
+//! key has a single reserved actor, whose counter is the version. It is *sealed* for one key, and
+//! does not open for another.
 
 use bytes::Bytes;
 use dynamokv_vclock::{ActorId, ContextToken, Dot, Epoch};
@@ -25,6 +30,7 @@ pub fn context_of_absent(keyspace: &str, key: &[u8]) -> Bytes {
     ContextToken::seal(&ABSENT.into(), named(keyspace), key).into()
 }
 
+/// Returns the name of a keyspace, where the empty one means `default`.
 fn named(keyspace: &str) -> &[u8] {
     match keyspace {
         "" => b"default",

@@ -1,4 +1,5 @@
-//! Reads that wait for a change.
+//! The request and the response of a watch: a read that waits until its result changes (a long
+//! poll).
 
 use std::time::Duration;
 

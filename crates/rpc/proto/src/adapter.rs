@@ -1,5 +1,9 @@
-//! Converts the operations of `Kv` to calls of `Store`, and their replies to results. These lack
-//! some fields of a reply. In `Kv`, the context of a linearizable key is a condition.
+//! Lets the gRPC service `Kv` run on the messages of the service `Store`, which has the same
+//! operations with more fields. An operation of `Kv` becomes a call of `Store`, and its reply a
+//! result, without those further fields.
+//!
+//! In `Kv`, a write with the context of a linearizable key is a compare-and-set on the version that
+//! the context names.
 
 use dynamokv_api::Failure;
 use dynamokv_api::versions::version_in;

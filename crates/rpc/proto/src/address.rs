@@ -1,4 +1,5 @@
-//! Node addresses in the forms that people write.
+//! Parses node addresses in the forms that people write, such as a URL or an IPv6 host without
+//! brackets, into `host:port` or a gRPC endpoint.
 
 use std::net::Ipv6Addr;
 

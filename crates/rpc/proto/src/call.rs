@@ -1,4 +1,5 @@
-//! Converts the calls of `Store` to the requests of a store, and their outcomes to replies.
+//! Converts between the messages of the gRPC service `Store` and the protocol-independent types of
+//! `dynamokv-api`: a `Call` to a `Request`, and its outcome to a `Reply`.
 
 use dynamokv_api::{self as api, Failure, Method, Request, Response};
 
@@ -25,6 +26,7 @@ impl TryFrom<pb::Call> for Request {
     type Error = Failure;
 
     fn try_from(call: pb::Call) -> Result<Self, Failure> {
+        // The deadline is a field of the call, and moves into the operations that have one.
         let mutation = |mut write: api::Write| {
             write.deadline_ms = call.deadline_ms;
             api::Operation::Write(write).into_typed()

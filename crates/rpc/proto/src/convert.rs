@@ -1,4 +1,7 @@
 //! Converts the types that both nodes and clients use to protobuf messages, and back.
+//!
+//! These are the kind of an error, and the *answers*: what each replica or fallback has replied to
+//! the coordinator of a request.
 
 use dynamokv_quorum::{Answer, AnswerKind, ErrorKind};
 use dynamokv_ring::NodeId;
@@ -12,6 +15,7 @@ impl From<&Answer> for pb::Answer {
             AnswerKind::Replica => (pb::AnswerKind::Replica, None, None),
             AnswerKind::Holder { stands_for } => (pb::AnswerKind::Holder, Some(stands_for), None),
             AnswerKind::Fallback => (pb::AnswerKind::Fallback, None, None),
+            // The message has no kind for this, so the text of the reason tells it.
             AnswerKind::Empty => (pb::AnswerKind::Fallback, None, Some(NO_COPY.to_owned())),
             AnswerKind::Failed(reason) => (pb::AnswerKind::Failed, None, Some(reason.clone())),
             AnswerKind::Down => (pb::AnswerKind::Down, None, None),

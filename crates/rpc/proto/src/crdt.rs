@@ -1,4 +1,5 @@
-//! Converts the messages of counters, sets and maps to those of a store, and back.
+//! Converts the protobuf messages for counters, sets and maps to the protocol-independent types of
+//! `dynamokv-api`, and back.
 
 use std::time::Duration;
 
@@ -62,6 +63,7 @@ impl TryFrom<Request> for pb::CrdtRequest {
 }
 
 fn action_of(kind: Option<Kind>, message: Message) -> Result<Action, Failure> {
+    // A counter is a single element with the empty name, which a client need not list.
     let names = |listed: pb::CrdtNames| match kind {
         Some(Kind::Counter) if listed.names.is_empty() => vec![Bytes::new()],
         _ => listed.names,

@@ -1,7 +1,8 @@
-//! The partitions that a read of records could not cover.
+//! Marks the *gaps* in a page of the bulk service `Records`: the partitions of which too few
+//! replicas have answered.
 //!
-//! A page names them among its `lost` records. So a program that knows nothing of gaps still takes
-//! the page for incomplete.
+//! A page names them among its `lost` records, which otherwise are keys whose only copies are
+//! damaged. So a program that knows nothing of gaps still takes the page for incomplete.
 
 use crate::pb::{Record, RecordValue};
 

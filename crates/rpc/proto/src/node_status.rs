@@ -1,4 +1,4 @@
-//! Converts the membership status of a node.
+//! Converts the membership status of a node, as gossip has it, to its protobuf enum, and back.
 
 use dynamokv_gossip_core::Status;
 

@@ -1,4 +1,9 @@
-//! Converts the requests of `Kv` to those of a store, and back.
+//! Converts the request messages of the gRPC services `Kv` and `Items` to the protocol-independent
+//! `Request` of `dynamokv-api`, and back.
+//!
+//! A put also carries other actions: a *touch* changes only the TTL, an increment adds to a number,
+//! a *settle* decides a write whose outcome is unknown, and a *program* runs Redis commands. `of_x`
+//! builds a `Request` from a message, and `x_of` a field of a message from a `Request`.
 
 use std::time::Duration;
 
@@ -195,6 +200,7 @@ impl pb::PutRequest {
     }
 }
 
+/// Removes the `GUARD` prefix from a context, in the requests in which old clients add it.
 fn unguard(context: Bytes, is_needed: bool) -> Bytes {
     if is_needed && context.starts_with(GUARD) {
         context.slice(GUARD.len()..)
@@ -217,7 +223,7 @@ pub(crate) fn timeout_ms_of(request: &Request) -> Option<u32> {
     Some(millis(request.timeout?).try_into().unwrap_or(u32::MAX))
 }
 
-/// Rounds up, since zero has a meaning of its own.
+/// Returns whole milliseconds. It rounds up, since zero has a meaning of its own.
 pub(crate) fn millis(time: Duration) -> u64 {
     let millis = time.as_nanos().div_ceil(1_000_000);
     millis.try_into().unwrap_or(u64::MAX)
@@ -261,7 +267,8 @@ pub(crate) fn of_put(
 ) -> Result<Request, Failure> {
     let mut write = Write::put(message.value);
 
-    // An action names its key in a field of its own, so that a node without it finds no key.
+    // An action names its key in a field of its own. A node that does not know the action then
+    // finds no key, and does not take the request for a put of an empty value.
     let mut name = |field: &str, key: Bytes, sort: Option<Bytes>| {
         if !message.key.is_empty() || !key.is_empty() && message.item.is_some() {
             return Err(Failure::malformed(format!(

@@ -1,4 +1,6 @@
-//! Converts the responses of a store to those of `Kv`, and back.
+//! Converts the protocol-independent responses of `dynamokv-api` to the messages of the gRPC
+//! service `Kv`, and back. Where a response has `None` for the last page, its message has empty
+//! bytes.
 
 use dynamokv_api::{Deleted, HybridTime, Item, Items, Keys, NodeId, Value, Values};
 
@@ -24,6 +26,7 @@ impl From<Value> for pb::Value {
 
 impl From<pb::Value> for Value {
     fn from(message: pb::Value) -> Self {
+        // A sender that does not set the hybrid time gives only the milliseconds.
         let time = match message.hybrid_time {
             0 => HybridTime::new(message.time_ms, 0),
             time => HybridTime(time),

@@ -1,4 +1,5 @@
-//! Converts errors to gRPC statuses, and back.
+//! Converts the failure of a request to a gRPC status, and back. The status has the code and the
+//! message, and a binary trailer has the other fields, on which clients act.
 
 use dynamokv_api::{Failure, Reason};
 use dynamokv_quorum::{Error, ErrorKind};
@@ -16,6 +17,7 @@ pub fn failure_of(error: &Error) -> pb::Failure {
 
 impl From<Failure> for pb::Failure {
     fn from(failure: Failure) -> Self {
+        // The failure may travel in a trailer, whose size is limited.
         let answers = failure.answers.iter().take(ANSWERS_MAX).map(|answer| {
             let mut answer = pb::Answer::from(answer);
             shorten(&mut answer.reason, REASON_BYTES_MAX);

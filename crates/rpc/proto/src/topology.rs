@@ -1,4 +1,6 @@
-//! The topology for clients: the owners of each key.
+//! The topology that a node gives to clients, so that they can send each request to a replica of
+//! its key. Responses carry its version, a hash, by which a client notices that its copy is
+//! outdated.
 
 use prost::Message;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};

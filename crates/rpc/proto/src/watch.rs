@@ -1,4 +1,5 @@
-//! Converts the messages of watches to those of a store, and back.
+//! Converts the protobuf messages of watches to the protocol-independent types of `dynamokv-api`,
+//! and back.
 
 use std::time::Duration;
 
@@ -60,7 +61,8 @@ impl TryFrom<Request> for pb::WatchRequest {
     }
 }
 
-/// Returns the reply to the watch `id`, with the marks that its read would have.
+/// Returns the reply to the watch `id`, with the fields, such as `degraded`, that the reply to its
+/// read would have.
 pub(crate) fn reply(id: u64, watched: Watched) -> pb::Reply {
     let of_read = |response| pb::Reply::new(id, Method::Get, Ok(response));
     let read = watched.changed.map(of_read).unwrap_or_default();

@@ -1,4 +1,8 @@
-//! What the caller of the current request may do.
+//! Authorizes requests for keys: `Access` is an identified caller, and checks its roles against
+//! each request.
+//!
+//! A *credential* is the headers by which a gateway names that caller to a node. A task-local
+//! `Access` lets the gateway's client attach them to what it forwards.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -33,6 +37,8 @@ impl dynamokv_api::Caller for Access {
         let Some(identity) = self.identity() else {
             return Ok(());
         };
+        // A probe needs no role, and a gateway's announcement of itself needs only that of a
+        // gateway.
         let is_of_gateway = || Announcement::of(request).is_some() && identity.has(Role::Gateway);
         if dynamokv_api::Probe::of(request).is_some() || is_of_gateway() {
             return Ok(());
@@ -40,6 +46,8 @@ impl dynamokv_api::Caller for Access {
 
         let is_write = request.method().is_write();
         let role = if is_write { Role::Write } else { Role::Read };
+        // Redis commands without a key are about the keyspace, so a role for any of its keys is
+        // enough.
         if request.keyless_program().is_some() && identity.has_in(role, request.keyspace()) {
             return Ok(());
         }

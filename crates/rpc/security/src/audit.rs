@@ -1,4 +1,5 @@
-//! The audit log.
+//! The audit log: one `tracing` event for each refused request and each admin command, with the
+//! identity and the address of the caller.
 
 use std::borrow::Cow;
 
@@ -44,7 +45,8 @@ pub fn audit_command(
     );
 }
 
-/// Callers choose these texts, also those without an identity.
+/// Cuts a text to a limit. Even callers without an identity choose these texts, and must not be
+/// able to fill the log.
 fn shortened(text: &str, bytes_max: usize) -> Cow<'_, str> {
     if text.len() <= bytes_max {
         return Cow::Borrowed(text);

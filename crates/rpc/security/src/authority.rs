@@ -1,4 +1,5 @@
-//! An authority of one cluster, which signs certificates for its nodes and clients.
+//! The certificate authority (CA) of one cluster, kept as files in a directory. It signs the
+//! certificates of nodes, gateways and clients, and writes their roles into them as URIs.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -135,6 +136,7 @@ pub(crate) fn holder_params(identity: &Identity, hosts: &[String]) -> Result<Cer
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    // Only gateways and nodes are servers. The role of a node includes that of a gateway.
     if identity.has(Role::Gateway) {
         let server = ExtendedKeyUsagePurpose::ServerAuth;
         params.extended_key_usages.push(server);
@@ -142,7 +144,8 @@ pub(crate) fn holder_params(identity: &Identity, hosts: &[String]) -> Result<Cer
     Ok(params)
 }
 
-/// The same for each authority, so that its key is enough to issue certificates.
+/// Describes the certificate of an authority. It is the same for each one, so that the key is
+/// enough to issue certificates.
 pub(crate) fn authority_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = subject("DynamoKV authority");
@@ -157,6 +160,7 @@ fn subject(name: &str) -> DistinguishedName {
     subject
 }
 
+/// Sets the period in which a certificate is valid.
 pub(crate) fn dated(mut params: CertificateParams, lifetime: Lifetime) -> CertificateParams {
     let Lifetime { now, valid_for } = lifetime;
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The other side of a connection to a server.
+//! What a server knows of the client of one connection: its address, and the result of its TLS
+//! handshake. The stream records the handshake here, and the check of each request reads it.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};

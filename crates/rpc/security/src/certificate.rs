@@ -1,4 +1,5 @@
-//! What a certificate says: its validity and its identity.
+//! Reads an X.509 certificate without verifying it: its period of validity, its serial number, and
+//! its *identity*, which is a name with roles.
 
 use std::path::Path;
 use std::time::SystemTime;

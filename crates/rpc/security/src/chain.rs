@@ -1,4 +1,6 @@
-//! The own certificate, and those on which it depends.
+//! Verifies this process's own certificate and its chain up to a trusted authority, as its peers
+//! will. So a bad certificate is refused when it is loaded, and an operator is warned before one
+//! expires.
 
 use std::time::{Duration, SystemTime};
 
@@ -146,7 +148,8 @@ impl Chain {
     }
 }
 
-/// The name is verified last, so the authority and the dates are right.
+/// Returns whether a certificate has failed only for its host name. The name is verified last, so
+/// the authority and the dates are right.
 pub(crate) fn is_about_name(error: &rustls::Error) -> bool {
     use CertificateError::{NotValidForName, NotValidForNameContext};
     matches!(
@@ -163,5 +166,6 @@ fn is_about_usage(error: &rustls::Error) -> bool {
     )
 }
 
-/// Much-used tools renew certificates when a third of their lifetime is left.
+/// A certificate is overdue with less than this time left, and less than a third of its lifetime,
+/// which is when common tools renew it.
 const REPLACE_BEFORE: Duration = Duration::from_secs(30 * 24 * 3_600);

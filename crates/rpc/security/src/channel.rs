@@ -1,4 +1,5 @@
-//! gRPC channels with certificates and tokens.
+//! Opens the gRPC channels of a client, with or without TLS, and adds its access token to requests.
+//! It refuses to send a token in plain text to another machine, unless the settings allow that.
 
 use std::future::{Ready, ready};
 use std::io;
@@ -98,7 +99,7 @@ impl ClientSecurity {
     /// Checks that no token would travel to `address`, `host:port`, in plain text by accident.
     ///
     /// # Errors
-    /// [`Error::Handshake`] names both ways on.
+    /// [`Error::Handshake`] names the two remedies.
     pub fn check_token_for(&self, address: &str) -> Result<(), Error> {
         let is_exposed = self.token.is_some() && self.tls.is_none() && !is_local(address);
         if is_exposed && !self.allows_plain_text {

@@ -1,4 +1,8 @@
-//! The client's side of a connection.
+//! The client's side of a connection: makes the TLS handshake, checks the role of the server, and
+//! falls back to plain text if the mode allows it. It also turns TLS errors into advice for
+//! operators.
+//!
+//! A certificate is *denied* if the cluster has revoked it by its serial number.
 
 use std::io;
 use std::pin::Pin;

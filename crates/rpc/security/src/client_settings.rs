@@ -66,6 +66,7 @@ impl ClientSettings {
                 let reason = "needs a certificate, or that of an authority";
                 return Err(Error::text("tls", reason));
             }
+            // Only an explicit `off` lets a token travel to other machines in plain text.
             (None, TlsMode::Off) => ClientSecurity::plain_text(),
             (None, _) => ClientSecurity::default(),
         };

@@ -1,4 +1,8 @@
-//! Certificates in use, replaced when their files change.
+//! The TLS configurations of a process, built from its certificate, its key and the trusted
+//! authorities. They are replaced when the files change, without a restart.
+//!
+//! A *look* is one check of the files for changes. The *purpose* is what the process needs of its
+//! certificate: a role, and the use as a server or as a client.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -207,6 +211,8 @@ impl Credentials {
         });
     }
 
+    /// Loads the files if they differ from those in use. Refuses a certificate that lacks something
+    /// of the purpose that the present one has.
     fn replace(&self, in_use: &mut Contents) -> Result<()> {
         let found = self.source.read(SystemTime::now())?;
         if found == *in_use {
@@ -297,6 +303,7 @@ impl Contents {
         let verified = verified.transpose()?;
 
         // Configure both sides. Without a certificate, this process can only be a client.
+        // The custom verifier is the standard one, but accepts nodes and gateways under any name.
         let servers = Arc::new(ServerVerifier {
             names,
             roles: files.roles.clone(),

@@ -1,4 +1,5 @@
-//! Keeps new files through a power failure.
+//! Syncs the directory of a new file, such as a key or a certificate, so that its name survives a
+//! power failure.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};

@@ -1,4 +1,5 @@
-//! Finds ports that are open to everyone.
+//! Finds ports that other machines can use without any identity, and tells local addresses from
+//! others.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -14,6 +15,7 @@ impl Guard {
     }
 }
 
+/// Returns whether `host:port` is `localhost` or a loopback address. It resolves no name.
 pub(crate) fn is_local(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let ip = address.parse().map(|address: SocketAddr| address.ip());

@@ -22,6 +22,7 @@ impl Failures {
     pub(crate) fn record(&self, address: IpAddr) {
         let mut known = self.0.lock();
         let now = Instant::now();
+        // The table is bounded: old failures make room, or else any one address does.
         if known.len() >= ADDRESSES_MAX && !known.contains_key(&address) {
             known.retain(|_, recent| now - recent.last < FORGET_AFTER);
             if known.len() >= ADDRESSES_MAX {

@@ -1,4 +1,5 @@
-//! The files with certificates and keys.
+//! The paths of the PEM files with certificates and keys, and how these are read. It also has the
+//! rules that give roles to certificates by their DNS names.
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;

@@ -1,5 +1,8 @@
 //! Authentication and authorization: identifies a caller by its certificate or token, and decides
 //! whether it may send a request.
+//!
+//! A gateway cannot check tokens, so it passes the caller on to a node in headers, the
+//! *credential*. A certificate is *denied* if the cluster has revoked it by its serial number.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -142,6 +145,7 @@ impl Guard {
         // Identify the caller, and record the attempt, so that guessing is slowed down.
         let identified = self.identify(caller, header);
         match &identified {
+            // This node cannot check tokens yet, which is no fault of the caller.
             Err(failure) if failure.kind == ErrorKind::NotApplied => {}
             Err(_) => self.attempts.record(caller, false),
             Ok(_) if header(TOKEN_HEADER).is_some() => self.attempts.record(caller, true),
@@ -154,6 +158,7 @@ impl Guard {
             (Some(identity), Need::Role(role)) if !identity.has_for_all(role) => {
                 Err(lacks(identity, role))
             }
+            // A token that a gateway only passes on has no identity yet. The node checks it.
             (None, _) if mode == TlsMode::Required && access.credential.is_none() => Err(unknown(
                 "the caller has no valid identity: use a certificate of the cluster that states a role, or a token",
             )),
@@ -235,6 +240,8 @@ impl Guard {
                     let identity = forwarded(named)?;
                     let before = header(SERIALS_HEADER);
                     self.check_serials(before.into_iter().flat_map(|all| all.split(',')))?;
+                    // A further gateway passes the name on, and adds the serial number of the one
+                    // before it.
                     let credential = self.tokens.is_none().then(|| {
                         let serials: Vec<_> = before.into_iter().chain(serial).collect();
                         naming(&identity, Some(serials.join(",")))

@@ -1,4 +1,5 @@
-//! Identities and their roles.
+//! The model of authorization. An *identity* is a name with *grants*, and comes from a certificate
+//! or a token. A grant is a *role*, which may be limited to a keyspace and a prefix of keys.
 
 use std::fmt;
 use std::str::FromStr;
@@ -251,6 +252,7 @@ impl Identity {
     /// Returns whether it has the role for all or some keys of a keyspace.
     pub(crate) fn has_in(&self, role: Role, keyspace: &str) -> bool {
         let mut grants = self.grants.iter();
+        // Each grant is asked about its own prefix, so only the role and the keyspace decide.
         grants.any(|grant| grant.allows_key(role, keyspace, &grant.prefix))
     }
 

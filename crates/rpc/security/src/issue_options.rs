@@ -40,6 +40,7 @@ impl IssueOptions {
                 .identity
                 .ok_or_else(|| Error::certificate(path, "states no roles"))?,
             hosts: hosts(&certificate).map_err(|error| Error::certificate(path, error))?,
+            // The authority has dated the start back by this much.
             valid_for: validity.unwrap_or_default().saturating_sub(CLOCK_SKEW_MAX),
         })
     }

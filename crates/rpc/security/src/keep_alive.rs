@@ -179,6 +179,7 @@ impl<C: AsyncRead + Unpin> Watched<C> {
         context: &mut Context<'_>,
         write: impl FnOnce(Pin<&mut C>, &mut Context<'_>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
+        // A write that succeeds after one has blocked shows that the other side has read.
         let written = ready!(self.poll_output(context, write))?;
         if std::mem::take(&mut self.was_blocked) {
             self.hear();

@@ -1,4 +1,4 @@
-//! Whether TLS is used.
+//! The setting that says whether connections use TLS: never, where the other side can, or always.
 
 use std::str::FromStr;
 

@@ -1,4 +1,6 @@
-//! The certificate of the other side of a connection, and when it stops counting.
+//! What a connection remembers of the certificate that the other side has presented, and the future
+//! that ends the connection when that certificate expires or is *denied* (revoked by its serial
+//! number). TLS itself checks a certificate only in the handshake.
 
 use std::future::pending;
 use std::time::{Duration, SystemTime};
@@ -68,8 +70,8 @@ impl Guard {
             let retired = async {
                 let ends = not_after.into_iter().chain(handshake.own_not_after);
                 let early = ends.filter_map(|end| end.checked_sub(RETIRE_BEFORE));
-                // A later connection stays, or a client without a new certificate would reconnect
-                // in a loop.
+                // A connection made within those last seconds is not retired, or a client without a
+                // new certificate would reconnect in a loop.
                 until(early.filter(|at| *at > SystemTime::now()).min()).await;
                 retire();
                 pending().await

@@ -1,4 +1,8 @@
-//! A connection whose first byte was read already, or is still to be looked at.
+//! A stream that gives back a first byte that was read ahead. A server reads that byte to tell TLS
+//! from plain text, and a client to learn that the server has accepted its certificate.
+//!
+//! On a port without a certificate, it instead looks at the first byte as it passes, and warns if
+//! the client speaks TLS.
 
 use std::io;
 use std::pin::Pin;

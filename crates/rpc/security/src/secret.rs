@@ -1,4 +1,4 @@
-//! One secret in place of all certificate files.
+//! Lets a cluster use TLS with one shared secret in place of all certificate files.
 //!
 //! Each holder derives the same key of an authority from the secret, and issues its own certificate
 //! in memory. So the secret is as powerful as the file `ca.key`.
@@ -215,6 +215,7 @@ impl Source for Holder {
         let secrets = self.secrets.read()?;
         let mut issued = self.issued.lock();
 
+        // A rotation keeps at least one secret in use. Without any, this process would be cut off.
         let is_unrelated = |issue: &Issue| !issue.secrets.iter().any(|it| secrets.contains(it));
         if issued.as_ref().is_some_and(is_unrelated) {
             return Err(Error::Secret(UNRELATED));

@@ -1,4 +1,6 @@
-//! The server's side of a connection.
+//! The server's side of a connection: accepts TLS and plain text on one port, makes the handshake,
+//! and records the client's certificate in its `Caller`. It authorizes nothing; `guard.rs` does
+//! that for each request.
 
 use std::io;
 use std::pin::Pin;
@@ -68,6 +70,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> ServerStream<S> {
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Duplex>>> {
         if let State::Opening(opening) = &mut self.0 {
             let opened = ready!(opening.as_mut().poll(context));
+            // This state stays if the opening has failed, so that its future is not polled again.
             self.0 = State::Closed;
             self.0 = State::Open(opened?);
         }

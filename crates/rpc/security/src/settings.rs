@@ -1,4 +1,5 @@
-//! The settings that nodes and gateways have in common.
+//! The security settings that nodes and gateways have in common. They are checked here, and turned
+//! into a `Guard` for the process's own ports and a `ClientSecurity` for its calls to nodes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -95,6 +96,8 @@ impl SecuritySettings {
     /// # Errors
     /// As for [`load`](Self::load), and if the certificate does not have the role.
     pub fn load_as(&self, role: Role) -> Result<(Guard, ClientSecurity), Invalid> {
+        // The certificate is needed as a client's if TLS with nodes is on, and as a server's if
+        // clients or other nodes call this process with TLS.
         let [calls, has_clients] =
             [self.nodes, self.clients].map(|mode| mode != Some(TlsMode::Off));
         let purpose = Purpose {
@@ -206,6 +209,7 @@ impl SecuritySettings {
     }
 }
 
+/// Returns a function that blames an error on the setting `key`.
 fn of(key: &'static str) -> impl Fn(Error) -> Invalid {
     move |error| (key, format!("cannot be used: {error}"))
 }

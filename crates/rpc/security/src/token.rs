@@ -1,4 +1,8 @@
-//! Tokens: secrets by which clients identify themselves without a certificate.
+//! Access tokens: secrets by which clients identify themselves without a certificate. A client has
+//! the `Token`, and the nodes keep only a `TokenRecord` with its hash.
+//!
+//! The text is `dkv_` and, in base64, the id of the cluster, the id of the token, 24 random bytes
+//! and a checksum.
 
 use std::fmt;
 use std::str::FromStr;
@@ -41,6 +45,7 @@ impl Token {
         Self::beginning_with([cluster, id].map(u64::to_be_bytes).as_flattened())
     }
 
+    /// Creates a token whose payload begins with these bytes, and is random after them.
     fn beginning_with(public: &[u8]) -> Result<Self> {
         let mut payload = [0; PAYLOAD_BYTES];
         let (header, secret) = payload.split_at_mut(public.len());

@@ -1,4 +1,6 @@
-//! The tokens of a cluster and the certificates that it denies, as one node knows them.
+//! The table by which a node checks access tokens, and the list of *denied* certificates, which the
+//! cluster has revoked by their serial numbers. Requests read both without a lock, and open streams
+//! are woken when their token ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,10 @@
-//! Keeps a connection open across a pause of the process, if its codec (the protocol handler)
-//! refuses late writes. [`Freshness`] tells the codec which writes are late.
+//! Keeps a connection open across a pause of the process, such as a suspended machine. A write that
+//! has waited through the pause must not begin, since its sender may have retried it elsewhere. So
+//! this serves only a *codec* (protocol handler) that refuses such writes. [`Freshness`], which
+//! names a pause-free *period*, tells the codec which ones they are.
 //!
-//! The connection is *late* from the pause on, until the process has settled and the codec has read
-//! all that waited. It is then fresh again, and needs no reconnection.
+//! The connection is *late* from the pause on, until the process runs steadily again and the codec
+//! has read all that waited. It is then fresh again, and needs no reconnection.
 //!
 //! A machine that stands still drops packets, and TCP may send them again as long after the pause
 //! as that has lasted. So after more than [`OUTLASTS_MAX`] the connection stays late and ends.
@@ -67,6 +69,7 @@ impl Backlog {
 
             let renewed = arrival.renewed().await;
             self.until_drained().await;
+            // The process has paused again meanwhile.
             if !renewed.is_fresh() {
                 continue;
             }
@@ -79,7 +82,8 @@ impl Backlog {
         }
     }
 
-    /// Needs no waker, since only the codec of the same task reads.
+    /// Waits until a read that begins after this call finds nothing. It needs no waker, since only
+    /// the codec of the same task reads.
     async fn until_drained(&self) {
         self.drained.store(false, Relaxed);
         tokio::task::yield_now().await;

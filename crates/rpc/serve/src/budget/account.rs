@@ -1,4 +1,8 @@
 //! An account: the part of the memory budget that one connection uses.
+//!
+//! The budget limits the memory of the requests and replies of all connections. Each buffer has a
+//! *charge* on the account of its connection. The *ledger* decides which charges fit, and *evicts*
+//! (closes) a connection that holds memory without progress while others wait; see `ledger.rs`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -24,8 +28,9 @@ pub struct Account(Arc<Shared>);
 struct Shared {
     budget: Budget,
     id: AccountId,
+    /// Bytes of traffic since progress was last recorded.
     traffic: AtomicUsize,
-    /// That of the last request. New charges count for it.
+    /// The hash of the keyspace of the last request. New charges count for that keyspace.
     keyspace: AtomicU64,
     evicted: Arc<Notify>,
 }

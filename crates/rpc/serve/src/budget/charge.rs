@@ -1,4 +1,8 @@
 //! A charge: the bytes that one buffer takes from the memory budget.
+//!
+//! The budget limits the memory of the requests and replies of all connections, each of which has
+//! an *account*. The *ledger* does the counting, and queues the charges that do not fit; see
+//! `ledger.rs`. To *book* a charge is to count it as used.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -144,6 +148,7 @@ impl Charge {
                 queued.charge.ledger().evict_stalled(now);
             }
         }
+        // This leaves the queue, and takes over the bytes if they were granted.
         drop(queued);
 
         if self.bytes() == bytes {
