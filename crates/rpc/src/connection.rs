@@ -1,4 +1,4 @@
-//! The network below a gRPC client: TCP by default, another transport if one is given.
+//! Lets a gRPC client connect over another transport than TCP, such as a simulated network.
 
 use std::future::Future;
 use std::io;

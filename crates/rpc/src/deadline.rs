@@ -1,4 +1,5 @@
-//! Deadlines of calls (`grpc-timeout`).
+//! Reads the timeout of a gRPC call from its header `grpc-timeout`, and reserves a part of it for
+//! the response.
 
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ pub struct Envelope {
     pub cluster: u64,
     /// The sender.
     pub from: NodeId,
-    /// The sender's generation.
+    /// The sender's generation, which counts its starts.
     pub generation: u64,
     /// The recipient; `None` for a seed, of which only the address is known.
     pub to: Option<NodeId>,

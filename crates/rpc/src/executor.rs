@@ -54,6 +54,7 @@ fn polled_again(future: impl Future<Output = ()>) -> impl Future<Output = ()> {
         });
         let mut poll = || future.as_mut().poll(&mut Context::from_waker(waker));
 
+        // A wakeup during the first poll is caught. One during the second poll reaches tokio.
         relay.is_catching.store(true, Release);
         let polled = poll();
         let was_woken = !relay.is_catching.swap(false, AcqRel);

@@ -2,7 +2,7 @@
 
 use bytes::Buf;
 
-/// A flag of compression, and the length of the message.
+/// Size of the header of a message: one byte that flags compression, and four for the length.
 pub(crate) const HEADER_BYTES: usize = 5;
 
 /// How far the current message of a body has arrived.
@@ -16,6 +16,7 @@ pub(crate) struct Framing {
 
 /// What some bytes of a body are.
 pub(crate) enum Piece {
+    /// A part of a header that is still incomplete.
     StartOfHeader,
     EndOfHeader { is_compressed: bool, length: usize },
     Content,

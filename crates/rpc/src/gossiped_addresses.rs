@@ -1,4 +1,5 @@
-//! Gossip as the [`AddressBook`] of a node.
+//! Implements [`AddressBook`] for gossip, so that calls to other nodes go to the addresses that
+//! those nodes gossip.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Requests and responses that list keys.
+//! The request by which a node lists the keys that another replica has, and its response. A listing
+//! for a client is merged from such pages.
 
 use bytes::Bytes;
 use dynamokv_ring::PartitionId;

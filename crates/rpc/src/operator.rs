@@ -1,4 +1,6 @@
-//! How the command line and the console reach nodes. Not promised to other programs.
+//! The client side of the operators' tools: connections by which the command line and the console
+//! call nodes, failover between addresses, and wrappers of some admin calls. Other programs cannot
+//! rely on this interface.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -285,6 +287,7 @@ where
             Ok(Some((_, Ok(answer)))) => return Ok(answer),
             Ok(Some((index, Err(failure)))) => drop(failures.insert(index, failure)),
             Ok(None) => return Err(failures.into_values().collect()),
+            // The head start has passed, so the next turn adds another address.
             Err(_) => {}
         }
     }

@@ -1,4 +1,8 @@
-//! The background calls between nodes: those of repair, and those that only DynamoKV's nodes make.
+//! The background calls between nodes, and their responses: those of repair, which any store built
+//! from these crates can make, and those that only DynamoKV's nodes make.
+//!
+//! A *restart ticket* is a number that a node leaves with other nodes at a clean stop. At the next
+//! start it proves that no copy of its data directory was used since.
 
 use dynamokv_coordinator::ReplicaError;
 use dynamokv_handoff::{CollectRequest, repair};

@@ -1,4 +1,7 @@
 //! The trait by which a node answers other nodes, in domain types and not in gRPC messages.
+//!
+//! A *fence* tells which ring the sender of a request knows. An *envelope* names the sender and the
+//! node for which the call is meant.
 
 use std::future::{Future, ready};
 use std::pin::Pin;
@@ -32,7 +35,7 @@ pub trait PeerService: Send + Sync + 'static {
     /// Receives gossip that was meant for another node at this address and is refused.
     fn overhear_gossip(&self, _message: &Message) {}
 
-    /// Merges a copy. Completes when it is as durable as `durability` demands.
+    /// Merges a copy. Completes when it is as durable as the setting `durability` demands.
     fn internal_put(
         &self,
         write: ReplicaWrite,

@@ -1,4 +1,5 @@
-//! Statuses of errors that only nodes have.
+//! Converts errors of the local store, and of messages that cannot be decoded, to gRPC statuses.
+//! `dynamokv-proto` converts the errors that clients know too.
 
 use dynamokv_api::Failure;
 use dynamokv_proto::{failure_of, status_of};

@@ -1,4 +1,8 @@
-//! Ends a connection with the certificate of its caller.
+//! Ends a TLS connection when its certificate stops being valid.
+//!
+//! The session is first told to finish its requests, and the task of the connection is aborted when
+//! the certificate has ended. A session has only one signal to finish, so the watch also passes on
+//! the stop of the server.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -7,7 +11,8 @@ use dynamokv_security::{Caller, Guard};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-/// Runs in a task of its own, so that the requests of the connection do not poll its timers.
+/// Watches the certificate of one connection. It runs in a task of its own, so that the requests of
+/// the connection do not poll its timers.
 pub(crate) struct CertificateWatch {
     ended: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// Tells the session to finish its requests.
@@ -37,6 +42,7 @@ impl CertificateWatch {
         let stopped = async {
             let _ = self.server.changed().await;
             self.session.send_replace(());
+            // The certificate may still end while the session finishes, so the watch goes on.
             pending().await
         };
         tokio::select! {

@@ -1,4 +1,7 @@
-//! What a protocol adds to a server.
+//! The trait by which a protocol, such as gRPC, HTTP or that of Redis, plugs into a `Server`.
+//!
+//! A *pause* is a time in which the process did not run. A write that may have waited through one
+//! is *late*, and must not begin; see `freshness`.
 
 use std::io;
 
@@ -16,7 +19,7 @@ pub trait Codec: Send + Sync + 'static {
     /// closed, so that its client can turn to another server.
     const WAITS_FOR_SLOT: bool = false;
 
-    /// The last words to a connection that is closed for that reason; none by default.
+    /// The bytes that are sent to a connection before it is closed at that limit; none by default.
     const TOO_MANY_CONNECTIONS: &'static [u8] = b"";
 
     /// Whether connections stay open after a pause of the process. The codec must then refuse late

@@ -4,6 +4,9 @@
 //! A connection is *fresh* if the process has not paused since it was accepted, and *late*
 //! otherwise. A late write must not begin: its sender may have retried it on another node, and it
 //! could bring back a value that was since replaced.
+//!
+//! A *period* is the time between two pauses. For 0.1 s after a pause the process *settles*: all
+//! connections count as late, since those made during the pause are accepted only then.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -21,7 +24,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Clone, Default)]
 pub struct Freshness {
     pauses: Option<(Arc<PauseDetector>, RunPeriod)>,
-    /// Whether it stays late when the process has settled.
+    /// Whether it stays late even after the settling; see `pinned`.
     is_late: bool,
 }
 
@@ -61,7 +64,7 @@ impl Freshness {
     /// Checks that a write which has arrived in this period may still begin.
     ///
     /// # Errors
-    /// That it is not applied.
+    /// The process was paused since. The failure says that the write is not applied.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), Failure> {
         if self.is_fresh() {
@@ -78,7 +81,7 @@ impl Freshness {
     /// As [`check`](Self::check), for any request. A read may always begin.
     ///
     /// # Errors
-    /// What to answer.
+    /// The failure to send to the caller of a late write.
     #[doc(hidden)]
     pub fn admit(&self, request: &Request) -> Result<(), Failure> {
         if !request.method().is_write() {

@@ -46,6 +46,7 @@ impl AllowedHosts {
                 );
             }
         }
+        // DNS rebinding needs a public name, and each of those has a dot.
         if host.is_some_and(|host| host_of(host).contains('.') && !self.knows(host)) {
             return Err("host: this name is not in `allowed-hosts`; add it if it is yours");
         }

@@ -45,9 +45,12 @@ pub fn guard_this_thread(end_thread: impl Fn() + Send + 'static) -> bool {
         tokio::spawn(Guard(sender, Box::new(end_thread)).keep());
     }
 
+    // A runtime that is shutting down drops the new task at once, and its guard then clears this.
     NEEDS_TIMERS.with_borrow(Option::is_some)
 }
 
+/// Delays the shutdown of the runtime until one thread has ended. The sender is closed when that
+/// thread ends, and the function asks it to end.
 struct Guard(oneshot::Sender<()>, Box<dyn Fn() + Send>);
 
 impl Guard {
@@ -73,7 +76,8 @@ impl Drop for Guard {
     }
 }
 
-/// The thread of a `LocalSet` is the program's own too, which tokio reveals only by a panic.
+/// Releases the guard of this thread if `block_in_place` panics, as it does in a `LocalSet`. Such a
+/// thread belongs to the program and outlives the runtime, so a shutdown must not wait for it.
 struct ReleaseOnPanic;
 
 impl Drop for ReleaseOnPanic {

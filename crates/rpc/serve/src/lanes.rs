@@ -16,10 +16,12 @@ use tokio::task::spawn_blocking;
 use crate::Budget;
 use crate::in_place::block_in_place;
 
-/// Also on few cores, two busy keyspaces must leave a lane to the others.
+/// Least number of lanes. Also on few cores, two busy keyspaces must leave a lane to the others.
 const LANES_MIN: usize = 4;
-/// Under a memory limit the jobs take a fifth of it: each a fifteenth, and at most 160 MiB.
+/// Least number of lanes under a memory limit. The jobs then take a fifth of the limit: each a
+/// fifteenth, and at most 160 MiB.
 const LIMITED_LANES_MIN: usize = 3;
+/// Each further lane needs so much of the memory limit.
 const LIMIT_BYTES_PER_LANE: usize = 800 << 20;
 
 /// Limits the heavy jobs that run beside the threads that serve requests.

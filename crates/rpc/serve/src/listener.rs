@@ -1,4 +1,5 @@
-//! The network below a server: TCP, or another transport.
+//! The traits by which a server accepts connections, and their implementation for TCP. A simulated
+//! network implements them too.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Where a process opens its ports: on TCP, or on the virtual network of a test.
+//! The trait by which a process opens its ports: on TCP, or on the virtual network of a test.
 
 use std::io;
 

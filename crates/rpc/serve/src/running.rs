@@ -1,4 +1,4 @@
-//! A server in a task of its own.
+//! Runs a server in a task of its own, and stops it with a grace time.
 
 use std::pin::Pin;
 use std::time::Duration;

@@ -1,4 +1,9 @@
-//! The accept loop, and the life of a connection.
+//! The accept loop that all protocols share, and the reasons for which it closes a connection.
+//!
+//! Each connection takes a *slot*, one of a limited number (see `slots`), and is served by a
+//! *codec*, the handler of its protocol. A *pause* is a time in which the process did not run. It
+//! closes the connection, unless the codec refuses the writes that waited through it. In that case
+//! a `Backlog` tracks when all such data has been read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,6 +75,7 @@ impl Server {
             grace = stop => grace,
             never = self.accept(listener, Arc::new(codec), stopping, &mut open) => never,
         };
+        // This tells every session to finish its requests.
         drop(announce);
         let ended = async { while open.join_next().await.is_some() {} };
         if tokio::time::timeout(grace, ended).await.is_err() {
@@ -126,6 +132,7 @@ impl Server {
             let slot = Arc::new(slot);
             slot.set_anonymous(needs_identity);
             let silent = stays_silent(caller.clone(), Arc::clone(&slot));
+            // A `Freshness` without a detector never sees a pause.
             let open_during = match C::OUTLASTS_PAUSES {
                 true => Freshness::now(None),
                 false => accepted.clone(),
@@ -150,9 +157,11 @@ impl Server {
                     biased;
                     () = open_during.outdated(), if !reads_on => return,
                     () = silent, if needs_identity => return,
+                    // The slot was taken for a new connection.
                     _ = evicted => return,
                     () = account.evicted() => return debug!("stalled connection closed"),
                     served = codec.serve(stream, session) => served,
+                    // After the codec, which has then begun all requests that it has read.
                     never = follow(backlog) => never,
                 };
                 if let Err(error) = served {
@@ -166,6 +175,7 @@ impl Server {
     }
 }
 
+/// Runs the backlog of a connection, if it has one, and then waits for ever.
 async fn follow(backlog: Option<Backlog>) -> ! {
     if let Some(backlog) = backlog {
         backlog.follow().await;
@@ -189,6 +199,7 @@ async fn stays_silent(caller: Caller, slot: Arc<ConnectionSlot>) {
     }
 }
 
+/// Longest silence of a new connection to a server that requires identities.
 const FIRST_BYTE_WITHIN: Duration = Duration::from_secs(30);
 /// Each refusal holds a file descriptor. Further connections are closed without a reason.
 const REFUSALS_MAX: usize = 16;

@@ -1,4 +1,7 @@
 //! What the server knows about a connection: its caller, what that may do, and when it must end.
+//!
+//! A *pause* is a time in which the process did not run, and a *period* the time between two
+//! pauses. A request that may have waited through a pause is *late*; see `freshness`.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -17,13 +20,15 @@ pub const TOKEN_HEADER: &str = "authorization";
 pub struct Session {
     caller: Caller,
     guard: Arc<Guard>,
-    /// Made once, so that a request to an open server allocates none.
+    /// The access of every request if the server checks no callers. It is made once, so that such a
+    /// request allocates none.
     unchecked: Access,
     slot: Arc<ConnectionSlot>,
     accepted: Freshness,
     /// Changes, or loses its sender, when the connection is to end.
     stopping: watch::Receiver<()>,
-    /// From the [backlog](crate::backlog), if there is one. Loses its sender for the same purpose.
+    /// The period of the requests that are read now, if the connection has a
+    /// [backlog](crate::backlog). It loses its sender when the connection is to end.
     arrival: Option<watch::Receiver<Freshness>>,
 }
 
@@ -99,6 +104,7 @@ impl Session {
         }
         let checked = self.guard.check(&self.caller, header, need);
         if checked.is_ok() && !matches!(need, Need::Nothing) {
+            // The connection has shown an identity, so it is no longer the first to be closed.
             self.slot.set_anonymous(false);
         }
         checked.map_err(|failure| Refusal {
@@ -127,6 +133,7 @@ impl Session {
         let mut stopping = self.stopping.clone();
         let mut arrival = self.arrival.clone();
         if let Some(arrival) = &mut arrival {
+            // Only pauses from now on count.
             arrival.mark_unchanged();
         }
 

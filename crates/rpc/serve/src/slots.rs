@@ -1,5 +1,8 @@
-//! Connection slots. If all are in use, a connection without an identity is closed for a new one,
-//! or else the one that was idle for the longest time.
+//! Limits the open connections of a server. Each holds a *slot*.
+//!
+//! If all slots are in use, a connection is closed for the new one: an *anonymous* one, which has
+//! not shown the identity that the server asks for, or else the one that was idle for the longest
+//! time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -126,10 +129,12 @@ impl OpenConnections {
     fn dispensable(&self, now_ms: u64) -> Option<u64> {
         let all = || self.connections.iter();
         let anonymous = || all().filter(|(_, open)| open.activity.is_anonymous.load(Relaxed));
+        // Numbers ascend, so the first one is the oldest.
         if let Some((number, oldest)) = anonymous().next() {
             if oldest.opened.elapsed() >= IDENTIFY_WITHIN {
                 return Some(*number);
             }
+            // A flood of anonymous connections must not displace all idle clients.
             if anonymous().count() >= self.connections.len() / ANONYMOUS_SHARE {
                 return None;
             }
@@ -191,6 +196,7 @@ const IDLE_MIN_MS: u64 = 10_000;
 const IDENTIFY_WITHIN: Duration = Duration::from_secs(2);
 /// Anonymous connections displace others from at most one in so many slots.
 const ANONYMOUS_SHARE: usize = 16;
+/// Longest wait for a closed connection to release its slot.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 /// The size in bytes of an HTTP/2 ping or its answer, which does not count as traffic.
 const PING_BYTES: usize = 17;

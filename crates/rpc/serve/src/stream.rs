@@ -1,4 +1,6 @@
-//! The byte stream of an accepted connection.
+//! Wraps the byte stream of an accepted connection. The wrapper withholds data that waited through
+//! a pause of the process, records the traffic in the connection's slot (see `slots`), and makes a
+//! large transfer yield to other tasks.
 
 use std::io;
 use std::pin::Pin;
@@ -60,7 +62,7 @@ impl<S> FreshStream<S> {
         }
     }
 
-    /// Counts traffic in the slot, and against the budget of the task.
+    /// Counts traffic in the slot, and against tokio's cooperative budget of the task.
     fn record(&self, bytes: usize, context: &mut Context<'_>) -> usize {
         if let Some(slot) = &self.slot {
             slot.record_traffic(bytes);
@@ -90,6 +92,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for FreshStream<S> {
 
         ready!(read)?;
         if self.record(buffer.filled().len() - before, context) > 0 && !self.may_use_data() {
+            // Take the data back, so that the caller cannot use it.
             buffer.set_filled(before);
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }

@@ -150,6 +150,7 @@ pub fn resident_set_bytes() -> Option<u64> {
 
 /// Returns whether this process ignores SIGHUP, as under `nohup`.
 pub fn ignores_hangup() -> Option<bool> {
+    // SIGHUP is signal 1, the lowest bit of the mask.
     Some(status(Path::new(OWN_PROCESS))?.sigign & 1 != 0)
 }
 

@@ -90,8 +90,10 @@ impl TimeSlices {
         }
     }
 
+    /// Renews all slices once in each round, until none is in use.
     async fn count_rounds(self) {
         loop {
+            // A yield lets the other ready tasks run first, so it lasts one round.
             tokio::task::yield_now().await;
 
             let mut slices = self.0.slices.lock();
@@ -106,6 +108,8 @@ impl TimeSlices {
 impl Slice {
     /// Begins a round, and wakes about as many waiters as fit into it. Returns whether it woke any.
     fn renew(&mut self) -> bool {
+        // The length of a job is not known before it runs. So the number of waiters doubles while
+        // the slice has time left, and halves when it was used up.
         let fitting = match std::mem::take(&mut self.spent) < SLICE {
             true => self.woken * 2,
             false => self.woken / 2,

@@ -1,8 +1,9 @@
 //! Calls between nodes that reach this crate as opaque bytes: requests to Paxos acceptors, and
 //! other peer requests.
 //!
-//! They share the replication stream, whose messages are part of a release and cannot grow. So each
-//! travels as the `delta` of a request without a key, and its answer as the `state` of a copy.
+//! They share the replication stream, the one gRPC stream that carries the reads and writes for a
+//! node. Its messages are part of a release and cannot grow. So each such call travels as the
+//! `delta` of a request without a key, and its answer as the `state` of a copy.
 
 use bytes::Bytes;
 use dynamokv_coordinator::ReplicaError;
@@ -22,6 +23,7 @@ impl Encoded {
     /// Takes the call out of a request. Returns `None` for a read or a write.
     #[inline]
     pub(crate) fn take(request: &mut pb::ReplicaRequest) -> Option<Self> {
+        // Despite its name, `for_catalog` marks every peer request.
         let call = match (request.for_catalog, request.for_acceptor) {
             (true, _) => Self::PeerRequest,
             (_, true) => Self::ForAcceptor,

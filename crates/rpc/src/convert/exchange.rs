@@ -1,4 +1,8 @@
-//! Messages of anti-entropy: two owners of a partition compare their copies.
+//! Converts the messages of anti-entropy to protobuf and back. By them, two replicas of a partition
+//! compare their Merkle trees, and exchange the records that differ.
+//!
+//! A *sum* is the hash of a subtree, and a *place* is a subtree, named by the prefix of its tokens.
+//! A *fence* tells which ring the sender knows. Lists of structs travel as one list for each field.
 
 use dynamokv_antientropy::{
     Difference, ExchangeRequest, ExchangeResponse, Item, Listing, Parent, Prefix, Ranges, Sums,
@@ -67,6 +71,7 @@ fn parents(places: &pb::TreePlaces) -> Result<Vec<Parent>> {
     if places.lengths.len() != count || places.splits.len() != count {
         return Err(length_mismatch("places"));
     }
+    // A number beyond `u8` stays too large, and is refused below.
     let bits = |bits: u32| u8::try_from(bits).unwrap_or(u8::MAX);
     let lengths = places.lengths.iter().zip(&places.splits);
     let places = places.firsts.iter().zip(lengths);

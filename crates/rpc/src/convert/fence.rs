@@ -1,4 +1,8 @@
-//! Fences, refusals and failures of requests between nodes.
+//! Converts the fences, refusals and failures of requests between nodes to protobuf and back.
+//!
+//! A *fence* tells the sender's cluster and how far it is with membership changes. A replica
+//! answers with a *refusal* if that is too old or of another cluster, or if it does not own the
+//! key.
 
 use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
 

@@ -1,4 +1,8 @@
-//! Writes that a node forwards to a replica, and their results.
+//! Converts forwarded writes and their results to protobuf and back. A node forwards the write of a
+//! client to a replica of the key, which then coordinates it.
+//!
+//! A write travels by the method `ForwardPut`, or inside a `PeerCall` if it has options that
+//! `ForwardPut` lacks, such as a deadline. Its *fence* tells which ring the sender knows.
 
 use std::time::Duration;
 
@@ -138,6 +142,7 @@ pub(crate) fn forwarded_outcome(result: Result<PutReply, PutError>) -> Outcome {
         ..pb::ForwardedError::default()
     };
     match error {
+        // The error came from a further node, whose id and details are passed on.
         PutError::Reported {
             node,
             message,

@@ -1,4 +1,5 @@
-//! Gossip messages, in the encoding of the gossip crate.
+//! Converts gossip messages to protobuf and back. Protobuf only wraps the bytes that the gossip
+//! crate has encoded.
 
 use bytes::Bytes;
 use dynamokv_gossip::Message;

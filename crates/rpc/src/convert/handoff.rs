@@ -1,4 +1,8 @@
-//! Messages of data transfers: hinted handoff, streaming and tombstone collection.
+//! Converts the messages of data transfers to protobuf and back: hinted handoff, the streaming of
+//! partitions, and tombstone collection.
+//!
+//! Each request has a *fence*, which tells which ring the sender knows. A request for a partition
+//! may name *further* ones, with which the sender fills the same page.
 
 use std::iter;
 

@@ -1,4 +1,5 @@
-//! Messages that carry items between nodes.
+//! Converts the messages by which a node reads a range of items from a replica to protobuf and
+//! back. A request has a *fence*, which tells which ring the sender knows.
 
 use dynamokv_coordinator::{Fence, ReplicaError};
 use dynamokv_storage::{ItemRange, StateHash};

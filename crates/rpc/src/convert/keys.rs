@@ -1,4 +1,5 @@
-//! Messages that list keys between nodes.
+//! Converts the messages by which a node lists the keys of a replica to protobuf and back. A
+//! request has a *fence*, which tells which ring the sender knows.
 
 use dynamokv_coordinator::{Fence, ReplicaError};
 use dynamokv_ring::PartitionId;

@@ -1,4 +1,7 @@
-//! Keys, states and contexts.
+//! Converts keys, states and causal contexts to their form in messages between nodes, and back.
+//!
+//! A *state* is all that a replica has of a key: its values and their context. A *delta* is a state
+//! that a write sends to the replicas, to be merged into theirs.
 
 use bytes::Bytes;
 use dynamokv_storage::{Delta, ObjectKey, State, decode_state, encode_state};

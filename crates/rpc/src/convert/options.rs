@@ -1,4 +1,4 @@
-//! Quorum modes of requests.
+//! Converts the quorum mode of a request, sloppy or strict, to protobuf and back.
 
 use dynamokv_coordinator::QuorumMode;
 

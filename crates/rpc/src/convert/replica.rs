@@ -1,4 +1,10 @@
-//! Reads and writes that a coordinator sends to a replica.
+//! Converts the reads and writes that a coordinator sends to a replica to protobuf and back.
+//!
+//! Each has two forms: a gRPC call of its own (`InternalPut`, `InternalGet`), and a
+//! `ReplicaRequest` on the replication stream to the node. A *fence* tells which ring the sender
+//! knows, and a *delta* is the state that a write merges into a copy. A copy is *marked* if its
+//! node holds it as a hint. A read may name the hash of a `known` copy, and then gets `Same` in
+//! place of an equal one.
 
 use std::num::NonZeroUsize;
 
@@ -94,6 +100,7 @@ pub(crate) struct WantedPart {
 }
 
 impl WantedPart {
+    /// Returns the wanted part of a copy.
     pub(crate) fn of(&self, copy: ReplicaState) -> pb::ReplicaState {
         let Some(bytes_max) = self.bytes_max else {
             return (&copy).into();

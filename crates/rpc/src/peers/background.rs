@@ -1,4 +1,7 @@
-//! Sends each background call by its method of gRPC.
+//! Sends the background calls of a node, such as those of repair, each by its gRPC method.
+//!
+//! `call!` sends one message on the connection that it names: `Bulk` for transfers, or `Requests`,
+//! which the reads and writes of clients use. A *fence* tells which ring the sender knows.
 
 use std::time::Duration;
 
@@ -91,6 +94,7 @@ impl Peers {
                 Response::Items(call!(self.fetch_items(to, Bulk, message, timeout)).try_into()?)
             }
             Request::Ask(bytes) => {
+                // It has no gRPC method, and travels as bytes on the replication stream.
                 let outcome =
                     self.replicate(to, fence, Encoded::PeerRequest(bytes).into(), timeout);
                 Response::Answer(Encoded::answer_in(outcome.await?)?)

@@ -1,4 +1,5 @@
-//! A channel to another node, which notes when a [slow message](crate::slow_messages) moves.
+//! A gRPC channel to another node, which notes when a [slow message](crate::slow_messages) moves: a
+//! large one that is still arriving. Callers can then tell a slow link from a silent node.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

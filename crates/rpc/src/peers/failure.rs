@@ -1,5 +1,5 @@
-//! Maps a failed call to what is known of its request: never sent, perhaps applied, or failed at
-//! the peer.
+//! Maps a failed call to another node to what is known of its request: never sent (`Unreachable`),
+//! perhaps applied (`Lost`), or failed at the peer (`Failed`).
 
 use std::error::Error;
 
@@ -64,7 +64,7 @@ fn never_connected(status: &Status) -> bool {
     chain(status).any(|error| error.is::<ConnectError>())
 }
 
-/// Prefers the last cause: the errors above it only repeat it.
+/// Returns the text of a status with only its innermost cause, which the outer ones repeat.
 fn describe(status: &Status) -> String {
     match chain(status).last().map(ToString::to_string) {
         Some(cause) if cause == status.message() => cause,

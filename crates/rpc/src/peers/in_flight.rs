@@ -1,4 +1,5 @@
-//! Requests in flight, by id.
+//! A table of the requests that wait for their answers on a replication stream. It assigns their
+//! ids, by which the answers find them.
 
 use std::collections::VecDeque;
 

@@ -2,6 +2,10 @@
 //!
 //! Reads and writes of replicas share one *replication stream* to each node. Large copies and the
 //! reads of repair are calls of their own, on a second connection for *bulk* transfers.
+//!
+//! A *fence* tells the receiver which ring the sender knows, and an *envelope* names the sender and
+//! the intended recipient. *Progress reports* tell the sender that a large request is still
+//! arriving; see `slow_messages`.
 
 mod background;
 mod channel;
@@ -121,6 +125,8 @@ struct Shared {
     part_bytes_max: usize,
 }
 
+/// Calls a method of `DynamoRPC` on one of the connections to a node. Returns from the enclosing
+/// function if the call fails.
 macro_rules! call {
     ($peers:ident.$call:ident($to:ident, $traffic:ident, $message:ident, $timeout:ident)) => {{
         let pool = &$peers.shared.pool;
@@ -206,7 +212,8 @@ impl Peers {
             .map_or(Ok(()), |failure| Err(failure.into()))
     }
 
-    /// Returns `None` if the node is of a release that does not know the operation.
+    /// Sends a call of the service `Peer`. Returns `None` if the node is of a release that does not
+    /// know the operation.
     async fn run(
         &self,
         to: NodeId,
@@ -273,6 +280,8 @@ impl Peers {
         }
     }
 
+    /// Sends one message to an address, as a gRPC call of its own. `to` is `None` for a seed, whose
+    /// id is not known.
     async fn request_from<M: Protobuf, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         (to, address): (Option<NodeId>, &str),
@@ -420,6 +429,8 @@ impl ReplicaTransport for Peers {
         request.put.options.timeout = Some(deadline::less_response_time(timeout));
         let request = pb::ForwardPutRequest::from((request, write_options));
 
+        // `ForwardPut` has no fields for these options, so they need a `PeerCall`. A node of an
+        // earlier release does not know that, and gets the write without them.
         let needs_call = write_options.deadline_ms.is_some() || write_options.each_zone;
         let call = needs_call.then(|| pb::PeerCall {
             operation: Some(pb::peer_call::Operation::Forward(request.clone())),

@@ -1,5 +1,8 @@
-//! Lists of reads and writes. A copy that is larger than a message is sent in parts, each a valid
-//! state.
+//! Sends lists of reads and writes to a replica, and splits the copies that are too large for one
+//! message.
+//!
+//! Each *part* of such a copy is a valid state by itself, and merging all parts gives the whole
+//! copy. The causal context of the parts so far tells where the next one begins.
 
 use std::time::Duration;
 
@@ -37,6 +40,7 @@ impl Peers {
         to: NodeId,
         reads: Vec<(ReplicaRead, Duration)>,
     ) -> impl Stream<Item = (usize, Result<ReplicaAnswer, ReplicaError>)> + Send + Unpin {
+        // An empty context asks for the first part, which is usually the whole copy.
         let nothing = CausalContext::new();
         let list = reads
             .iter()
@@ -58,6 +62,7 @@ impl Peers {
         to: NodeId,
         writes: Vec<(ReplicaWrite, Duration)>,
     ) -> impl Stream<Item = (usize, Result<(), ReplicaError>)> + Send + Unpin {
+        // If any write needs calls of its own, each write of the list is sent separately.
         let goes_alone = |write| is_large(write) || self.exceeds_one_part(write);
         if writes.iter().any(|(write, _)| goes_alone(write)) {
             let in_parts = move |(write, timeout)| self.write_in_parts(to, write, timeout);

@@ -1,4 +1,7 @@
-//! Connection pool of the other nodes, by address.
+//! The pool of connections to the other nodes, by address.
+//!
+//! Each address has two connections: one for requests, which also carries the *replication stream*
+//! with the reads and writes of replicas, and one for bulk transfers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,6 +107,7 @@ impl ConnectionPool {
         bytes: usize,
     ) -> Result<Option<OwnedSemaphorePermit>, ReplicaError> {
         let room = self.with_connections(address, |connections| Arc::clone(&connections.room))?;
+        // A copy beyond the limit takes all of the room, or it could never get any.
         let bytes = bytes.min(COPIES_BYTES_MAX) as u32;
         Ok(room.try_acquire_many_owned(bytes).ok())
     }

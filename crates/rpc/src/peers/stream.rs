@@ -1,4 +1,12 @@
-//! Replication stream to one node: requests that are ready at the same time share a message.
+//! The sending side of the *replication stream*: the one gRPC stream that carries this node's reads
+//! and writes to another node. Requests that are ready at the same time share a message.
+//!
+//! Callers put lists of requests into the `SendQueue`. One task sends them, and delivers each
+//! answer to the *mailbox* of its list. Another task fails the overdue ones, by a single timer, the
+//! *alarm*.
+//!
+//! A message has one *fence*, which tells which ring its requests were routed by. A response
+//! without results is a *progress report*: a large request is still arriving (see `slow_messages`).
 
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
@@ -25,6 +33,7 @@ use crate::pb::dynamo_rpc_client::DynamoRpcClient;
 use crate::pb::replica_result;
 use crate::{Envelope, Linger, pb};
 
+/// The answer to one request. A write that was stored has `Ok(None)`.
 pub(super) type Outcome = Result<Option<replica_result::Outcome>, ReplicaError>;
 
 /// A stream, from the first request to its end. Dropping it closes it.
@@ -65,6 +74,7 @@ impl Drop for Stream {
     }
 }
 
+/// Sends the queued requests and delivers their answers, until the stream ends.
 async fn run(
     mut client: DynamoRpcClient<PeerChannel>,
     progress: Progress,
@@ -162,13 +172,14 @@ struct Requests {
     waiting: InFlight<Waiting>,
     /// When the one timer of all requests ends; no request has an earlier deadline.
     alarm: Option<Instant>,
+    /// Decides whether a message waits briefly for further requests.
     linger: Linger,
 }
 
 /// A request that waits for its outcome.
 struct Waiting {
     mailbox: Arc<Mailbox>,
-    /// In its list.
+    /// The position of the request in its list.
     index: usize,
     limit: Limit,
 }
@@ -289,8 +300,8 @@ impl SendQueue {
         }
     }
 
-    /// Fails each request at its deadline, until the queue ends. Requests that are answered in time
-    /// cause one turn for each timeout, however many they are.
+    /// Fails each request at its deadline, until the queue ends. While requests are answered in
+    /// time, this task wakes only once in each timeout, however many they are.
     async fn time_out_requests(self) {
         while self.is_open() {
             let alarm = self.shared.requests.lock().time_out(Instant::now());
@@ -348,6 +359,7 @@ impl SendQueue {
         };
         self.shared.alarm_moved.notify_one();
         for (id, waiting) in waiting {
+            // A request that was never sent cannot have been applied, whatever ended the stream.
             let outcome = if id < sent_below || matches!(reason, ReplicaError::Unreachable(_)) {
                 reason.clone()
             } else {
@@ -362,6 +374,7 @@ impl Requests {
     fn push(&mut self, fence: Fence, mut request: pb::ReplicaRequest, waiting: Waiting) {
         let delta = request.delta.as_ref().map_or(0, bytes::Bytes::len);
         let bytes = request.key.len() + delta + REQUEST_BYTES;
+        // An empty queue takes a request of any size.
         if self.unsent_bytes + bytes > UNSENT_BYTES_MAX && self.unsent_bytes > 0 {
             return waiting.end(Err(ReplicaError::Failed(format!(
                 "not sent: {} bytes are already queued for the node",
@@ -409,6 +422,7 @@ impl Requests {
         while bytes < MESSAGE_BYTES
             && let Some(next) = self.unsent.pop_front()
         {
+            // A request that was cancelled or has timed out is dropped unsent.
             let is_pending = self.waiting.contains(next.request.id);
             if is_pending && of.is_some_and(|fence| fence != next.fence) {
                 self.unsent.push_front(next);
@@ -438,7 +452,7 @@ impl Requests {
 pub(super) struct PendingList {
     queue: SendQueue,
     ids: Range<u64>,
-    /// The earliest one.
+    /// The earliest deadline of the requests.
     deadline: Instant,
     mailbox: Arc<Mailbox>,
     missing: usize,
@@ -474,7 +488,7 @@ impl Drop for PendingList {
     }
 }
 
-/// As good as none, and no overflow of an instant.
+/// Longest timeout: in effect unlimited, but short enough not to overflow an `Instant`.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// Size in bytes at which a message is full.
 const MESSAGE_BYTES: usize = 64 << 10;

@@ -1,4 +1,5 @@
-//! Admits calls up to the limit of their service, before their bodies are read.
+//! Admits gRPC calls up to the limit of requests in progress, before their bodies are read. Clients
+//! and other nodes have separate limits.
 
 use std::sync::Arc;
 
@@ -47,7 +48,7 @@ pub(super) async fn admitted(
         Err(error) => return Ok(status_of(Failure::from(error).into()).into_http()),
     };
     if path == STORE_BATCH {
-        // The handler gets the only one, so that it can release it for a watch.
+        // The handler gets the only permit, so that it can release it while a watch waits.
         request.extensions_mut().insert(permit);
     } else if of_client {
         request.extensions_mut().insert(permit.clone());
@@ -55,6 +56,8 @@ pub(super) async fn admitted(
     call(routes, budgeted, request).await
 }
 
+/// Calls the service. If the memory budget does not apply to the call, its messages are still
+/// checked for their size.
 async fn call(routes: Routes, budgeted: Option<BudgetedCall>, request: Request<Body>) -> Answer {
     match budgeted {
         Some(budgeted) => Ok(Box::pin(budgeted.run(routes, request)).await),

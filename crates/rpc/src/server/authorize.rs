@@ -1,4 +1,5 @@
-//! Checks who may send which request.
+//! Decides which identity or role each gRPC method needs, and refuses the callers that lack it. The
+//! response of a stream also ends when the access token of its caller does.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -147,6 +148,7 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
         return Either::Left(call(request));
     }
     request.extensions_mut().insert(access.clone());
+    // The handler runs as the caller, and so does the body, which a stream makes while it is sent.
     let work = access.clone().scope(call(request));
     let work = async move {
         let response = work.await?;

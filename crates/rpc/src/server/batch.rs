@@ -1,4 +1,8 @@
-//! Batches: several operations in one message.
+//! Runs a batch: several operations of a client in one gRPC message. Pipelines and watches start
+//! their operations here too.
+//!
+//! `carried` is the timeout that the gRPC call carries, which limits that of each operation.
+//! `arrival` refuses the writes that may have waited while the process was paused.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -47,6 +51,7 @@ pub(super) async fn run_all(
         let further = std::iter::from_fn(|| running.next().now_or_never().flatten());
         for (at, result) in std::iter::once(first).chain(further) {
             bytes = bytes.saturating_add(result.encoded_len());
+            // A single read is always answered, or a large value could never be read.
             results[at] = if bytes > ANSWER_BYTES_MAX && !is_single {
                 omit_read(result)
             } else {
@@ -76,6 +81,7 @@ pub(super) fn start<'a>(
         let id = call.id;
         let request = Request::try_from(call).and_then(|mut request| {
             within(&mut request, carried);
+            // This takes the wait off the timeout, and fails if none is left.
             request.charge(waited)?;
             arrival.admit(&request)?;
             Ok(request)
@@ -162,6 +168,7 @@ fn omit_read(result: pb::Reply) -> pb::Reply {
 
 pub(super) const OPERATIONS_MAX: usize = 1_024;
 const AT_ONCE_MAX: usize = 64;
+/// Size of a response from which further reads are omitted.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 #[cfg(test)]

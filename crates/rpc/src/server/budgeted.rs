@@ -1,6 +1,8 @@
 //! Serves calls within the memory budget of a process that has a memory limit.
 //!
-//! The calls of other nodes are exempt: the budget of their own node has admitted them.
+//! Each connection has an *account* in the budget, and each buffer a *charge* on that account,
+//! which lasts until it is dropped. The calls of other nodes are exempt: the budget of their own
+//! node has admitted them.
 
 use std::sync::Arc;
 
@@ -28,7 +30,8 @@ use crate::framing::HEADER_BYTES;
 use crate::pb;
 
 const KV_PIPELINE: &str = "/dynamokv.v1.Kv/Pipeline";
-/// Calls that return values, and do not pass a metered store.
+/// Calls that return values, but not through the store that reserves memory for replies. Each
+/// reserves room for one value here.
 const OTHER_READS: [&str; 4] = ["/RawGet", "/RawScan", "/ReadRecords", "/ReadLocal"];
 /// What a decoded field takes that is no operation, such as a record.
 const FIELD_BYTES: usize = 256;
@@ -162,6 +165,7 @@ impl Budgeted {
 async fn streaming(routes: Routes, request: Request<Inbound>) -> Response<Body> {
     let mut largest: Option<Charge> = None;
     let frame = move |Received { framed, mut charge }| {
+        // Only the client can release this memory, by ending the stream.
         charge.set_awaits_client(true);
         largest = largest
             .take()
@@ -193,6 +197,7 @@ fn pipeline<M: Input>(
 }
 
 fn decode<M: Input>(Received { framed, charge }: Received) -> Result<Charged<M>, Status> {
+    // The first byte of gRPC's header flags compression.
     if framed[0] != 0 {
         return Err(Status::unimplemented("compression is not supported"));
     }

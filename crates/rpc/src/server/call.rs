@@ -1,4 +1,5 @@
-//! How a call ends: by its answer, its cancellation or its timeout.
+//! What the handlers of gRPC calls share: the type of their result, the check for a cancellation,
+//! and the timeout that a call passes on to its requests.
 
 use std::time::Duration;
 
@@ -19,10 +20,12 @@ pub(super) async fn stop_if_cancelled() {
     tokio::task::yield_now().await;
 }
 
-/// Limits the timeout of a request by that of its call.
+/// Limits the timeout of a request by `carried`, that of its call.
 pub(super) fn within(request: &mut dynamokv_api::Request, carried: Option<Duration>) {
     if let Some(mut carried) = carried {
         if let Operation::Watch(watch) = &mut request.operation {
+            // The timeout of a watch does not include its wait, so the two share the time of the
+            // call.
             watch.wait = watch.wait.min(carried - LAST_READ.min(carried / 2));
             carried -= watch.wait;
         }

@@ -1,4 +1,9 @@
-//! gRPC as a protocol of the server: each stream of HTTP/2 is a call.
+//! Serves gRPC on one connection of a `dynamokv_serve::Server`. Each stream of HTTP/2 is a call.
+//!
+//! A call passes these steps: the guard against writes that waited through a pause of the process
+//! (`late`), the check of its cluster, the memory budget (`budgeted`), its request id (`traced`),
+//! the check of its caller (`authorize`), the limit of requests (`admission`), and its service
+//! (`routes`).
 
 use std::io;
 use std::sync::Arc;
@@ -58,6 +63,7 @@ impl Grpc {
             // This count never falls, and a connection between nodes may last for months.
             .max_local_error_reset_streams(None)
             .keep_alive_interval(KEEP_ALIVE_INTERVAL)
+            // hyper only sends the pings. `KeepAlive::watch` in `serve` notices a dead connection.
             .keep_alive_timeout(KeepAlive::NEVER);
         Self {
             http2,
@@ -69,8 +75,8 @@ impl Grpc {
         }
     }
 
-    /// Precedes the check of the caller, which would end its retries: another cluster does not know
-    /// its token.
+    /// Refuses a call that is meant for another cluster. This comes before the check of the caller:
+    /// another cluster does not know its token, and that refusal would end its retries.
     fn check_cluster(&self, headers: &HeaderMap) -> Result<(), Status> {
         let Some(front_end) = &self.front_end else {
             return Ok(());
@@ -87,6 +93,7 @@ impl Grpc {
         budgeted: &Arc<Budgeted>,
         mut request: Request<Body>,
     ) -> impl Future<Output = Answer> + Send + use<> {
+        // These calls can have watches, which learn from the session when they must end.
         if matches!(request.uri().path(), STORE_BATCH | STORE_PIPELINE) {
             request.extensions_mut().insert(Arc::clone(session));
         }
@@ -167,7 +174,8 @@ impl Codec for Grpc {
     }
 }
 
-/// A client can fill the window of a stream without being admitted, so it follows the memory limit.
+/// Returns the receive window of a stream. A client can fill it without being admitted, so it
+/// follows the memory limit.
 fn stream_window_bytes(memory_limit: Option<usize>) -> usize {
     let share = memory_limit.map_or(usize::MAX, |limit| limit / 4_096);
     share.clamp(STREAM_WINDOW_BYTES_MIN, STREAM_WINDOW_BYTES_MAX)

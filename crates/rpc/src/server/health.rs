@@ -1,4 +1,4 @@
-//! Health of the node in gRPC's health protocol.
+//! Reports by gRPC's standard health service whether the node serves requests.
 
 use std::sync::Arc;
 

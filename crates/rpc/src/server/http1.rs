@@ -8,12 +8,14 @@ use tokio::io::AsyncWriteExt;
 
 /// Returns whether the first bytes of a connection are a method of HTTP/1.
 pub(super) fn begins(first: &[u8]) -> bool {
+    // A connection of HTTP/2 begins with `PRI `, which looks like a method too.
     let is_preface = first.iter().zip(b"PRI ").all(|(byte, of)| byte == of);
     !is_preface && first.first().is_some_and(u8::is_ascii_uppercase)
 }
 
 /// Returns the whole response. `address` is the setting `http-listen` of this process.
 pub(super) fn response(address: Option<&str>) -> String {
+    // Port 0 stands for any free port, so such an address would not help.
     let advice = match address.filter(|address| !address.ends_with(":0")) {
         Some(address) => format!("Keys are served by HTTP at {address}; see /openapi.json there."),
         None => "Keys are served by HTTP from `dynamokv gateway`, on port 8080 by default,\n\
@@ -39,4 +41,5 @@ pub(super) async fn refuse(mut stream: impl Connection, response: &str) -> io::R
     tokio::time::timeout(LINGER_MAX, answer).await?.map(drop)
 }
 
+/// Longest wait for the client to read the response and close its side.
 const LINGER_MAX: Duration = Duration::from_secs(2);

@@ -2,6 +2,9 @@
 //!
 //! tonic would allocate what a header announces at once, and keep that for as long as the stream
 //! lasts.
+//!
+//! Each message has a *charge*: its bytes in the budget. A charge *awaits the client* while only
+//! the client can release it, and a connection that stalls then may be closed for its memory.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -25,6 +28,7 @@ const ELEMENT_BYTES: usize = 64;
 /// The body of a request.
 pub(super) struct Inbound {
     body: Body,
+    /// Where the messages have lists, which take more memory decoded than encoded.
     shape: &'static Shape,
     /// What is left of the last frame.
     rest: Bytes,
@@ -92,6 +96,7 @@ impl Inbound {
         self.fill(&mut framed, length).await?;
         charge.set_awaits_client(false);
 
+        // The charge must also cover the decoded message.
         let lists = self.lists_of(&framed)?;
         let outer = length.max(lists.outermost * field_bytes);
         // Nested lists make a message wait for room, but they do not make it too large.
@@ -117,6 +122,8 @@ impl Inbound {
             return Ok(());
         }
 
+        // While this request waits, its client can fill the receive window. So it may wait only if
+        // the budget has room for that.
         let mut backlog = self.account.charge(Purpose::Backlog);
         if backlog.try_set(self.window_bytes) {
             charge.reserve(bytes).await.map_err(refusal)

@@ -1,4 +1,4 @@
-//! Lists the keys of a keyspace as a stream of pages.
+//! Serves `Kv.ListKeys`: lists the keys of a keyspace as a stream of pages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +43,7 @@ struct Listing {
     next: Option<pb::ListKeysRequest>,
     /// The timeout of the call, which limits that of each page.
     carried: Option<Duration>,
+    /// Counts the listing as a request in progress until its stream ends.
     _permit: Option<Permit>,
 }
 

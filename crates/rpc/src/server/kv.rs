@@ -1,5 +1,9 @@
-//! Serves `Store`, `Kv` and `Items` from a [`Store`]. It only translates: the store checks each
-//! request.
+//! Serves the gRPC services for clients, `Store`, `Kv` and `Items`, from a [`Store`]. It only
+//! translates: the store checks each request.
+//!
+//! The server passes what it knows of a call in the extensions: the caller (`Access`), its place in
+//! the limit of requests (`Permit`), its memory in the budget (`Account`, `Charges`), and its
+//! *arrival*, which refuses writes that may have waited while the process was paused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -211,6 +215,7 @@ impl KvFrontEnd {
         let carried = self.carried(&call);
         let store = self.store(&call);
         let interruption = interruption_of(&call);
+        // A watch may wait for long, so it keeps no memory of the budget.
         if let Some(charges) = call.extensions().get::<Charges>() {
             charges.release();
         }
@@ -258,6 +263,7 @@ fn is_degraded(response: &dynamokv_api::Response) -> bool {
 impl pb::store_server::Store for KvFrontEnd {
     async fn batch(&self, request: Request<pb::Calls>) -> Result<Response<pb::Replies>, Status> {
         let is_get = |call: &pb::Call| matches!(call.operation, Some(pb::call::Operation::Get(_)));
+        // A cancelled read does no harm, so reads are spared the yield.
         if !request.get_ref().calls.iter().all(is_get) {
             stop_if_cancelled().await;
         }
@@ -265,6 +271,7 @@ impl pb::store_server::Store for KvFrontEnd {
         let mut request = request.map(|message| message.calls);
         let permit = request.extensions_mut().remove::<Permit>();
         let response = if request.get_ref().iter().any(concerns_watch) {
+            // A waiting watch is no request in progress: the store limits the number of watches.
             drop(permit);
             self.answer(Box::pin(self.watch(request)).await)?
         } else {

@@ -16,8 +16,9 @@ use super::authorize::is_query;
 use super::paths::serves_store;
 use crate::status_of;
 
-/// Makes a call heed the period in which its head has arrived. A call that may hold both reads and
-/// writes gets the period in its extensions, for [`arrival_of`].
+/// Guards a call by `arrival`, the pause-free period in which its headers have arrived. A call that
+/// may hold both reads and writes gets the period in its extensions, for [`arrival_of`]. Any other
+/// call that may change something gets a body that fails after a pause.
 pub(super) fn guarded(mut request: Request<Body>, arrival: Freshness) -> Request<Body> {
     let path = request.uri().path();
     if serves_store(path) || path.ends_with("/Replicate") {
@@ -28,7 +29,7 @@ pub(super) fn guarded(mut request: Request<Body>, arrival: Freshness) -> Request
     request
 }
 
-/// A call that has passed no server is never late.
+/// Takes the period that `guarded` has stored. A call that has passed no server is never late.
 pub(super) fn arrival_of<M>(call: &mut tonic::Request<M>) -> Freshness {
     call.extensions_mut().remove().unwrap_or_default()
 }

@@ -3,7 +3,8 @@
 //! Each call runs in a task that the server owns, as it does behind a socket. So a caller holds
 //! nothing of the store, even if it stops polling.
 //!
-//! Invariant: no write begins that was sent before a pause of the process.
+//! Invariant: no write begins that was sent before a *pause*, a time in which the process did not
+//! run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,6 +62,7 @@ struct Open {
 /// What the task of a call gets from the server.
 struct Admitted {
     store: Arc<dyn Store>,
+    /// The pause-free period in which the call was sent.
     sent: Freshness,
     timeout_max: Duration,
     stopping: Stopping,
@@ -211,6 +213,7 @@ impl LocalChannel {
             State::Closed => return Err(closed()),
             State::Dropped => return Err(stopped()),
         };
+        // A task that has ended keeps its memory until it is joined.
         while open.tasks.try_join_next().is_some() {}
 
         let permit = open.requests.admit(1)?;

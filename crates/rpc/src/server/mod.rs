@@ -1,4 +1,6 @@
 //! The gRPC server of a node: its services, health and reflection on one listener.
+//!
+//! This file has the settings and the builder. `codec` lists the steps that each call passes.
 
 mod admission;
 mod authorize;
@@ -131,7 +133,7 @@ pub struct ServerBuilder {
 /// delay that. Requests that open a stream have it in their extensions.
 type Stopping = Shared<BoxFuture<'static, ()>>;
 
-/// Of a handler that is called without a server.
+/// Returns a `Stopping` that never completes, for a handler that is called without a server.
 fn never() -> Stopping {
     pending().boxed().shared()
 }
@@ -324,6 +326,7 @@ impl ServerBuilder {
     ) -> Result<()> {
         reflection::add_to(&mut self.routes)?;
         let (mut health, health_service) = self.health.service(self.services);
+        // Before the first connection, so that no service is reported as serving too early.
         health.report().await;
         self.routes.add_service(health_service);
 

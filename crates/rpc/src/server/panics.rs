@@ -10,7 +10,7 @@ use futures_util::{FutureExt, TryFutureExt};
 
 /// Runs the work of a service, and fails if that panics.
 pub(super) fn caught<F: Future>(work: F) -> impl Future<Output = Result<F::Output, Failure>> {
-    // The service would be called again after the end of a task too.
+    // The assertion adds no risk: without the catch, the service would get further calls too.
     AssertUnwindSafe(work).catch_unwind().map_err(|_| failure())
 }
 

@@ -1,4 +1,8 @@
-//! Serves `DynamoRPC` and `Peer` from a [`PeerService`].
+//! Serves the gRPC services between nodes, `DynamoRPC` and `Peer`: decodes each call, passes it to
+//! a [`PeerService`], and encodes the result.
+//!
+//! The *envelope* of a call names its sender and the node for which it is meant. Its *fence* tells
+//! which ring the sender knows.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -255,6 +259,7 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
             redeem: message.redeem,
         };
 
+        // This request travels without a fence.
         let answer = self.service.answer(Fence::default(), request).await;
         let done = answer.and_then(bool::try_from);
         let done = done.map_err(|error| Status::internal(error.to_string()))?;
@@ -265,9 +270,11 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
         &self,
         request: Request<pb::PushGossipRequest>,
     ) -> Result<Response<pb::PushGossipResponse>, Status> {
+        // Only the addressee is checked, since gossip itself refuses a release that is too old.
         let accepted_envelope = self.check_addressee(request.metadata());
         let message = request.into_inner().message;
         if let Err(refusal) = accepted_envelope {
+            // Gossip for another node is refused, but may reveal a second cluster of the same name.
             let overheard = message.and_then(|message| Message::decode(&message.message).ok());
             if let Some(overheard) = overheard {
                 self.service.overhear_gossip(&overheard);

@@ -1,4 +1,9 @@
-//! Pipelines: operations over one stream, answered in the order in which they finish.
+//! Serves a *pipeline*: a gRPC stream on which a client sends operations, and gets their results in
+//! the order in which they finish.
+//!
+//! The operations of a message start together, as a *batch*, as far as the limit of operations in
+//! progress allows. Watches wait outside of that limit; see `watches`. A *charge* is the memory
+//! that a message takes from the budget of the process.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -32,7 +37,7 @@ use crate::{RequestIds, pb, status_of};
 /// fast has to wait. That time counts towards the timeout of an operation.
 pub(super) struct Pipeline<I: Stream, M: Input> {
     shared: Arc<Shared>,
-    /// The version of the topology.
+    /// Returns the version of the topology, which each response carries.
     topology: Box<dyn Fn() -> Option<u64> + Send>,
     /// `None` after its end.
     input: Option<TakeUntil<I, Stopping>>,
@@ -54,7 +59,7 @@ pub(super) struct Pipeline<I: Stream, M: Input> {
     in_progress: usize,
     /// They count as in progress only once they have their reply.
     watches: Watches,
-    /// The period in which the stream has begun.
+    /// The pause-free period in which the stream has begun. Writes are refused after a pause.
     arrival: Freshness,
     _permit: Option<Permit>,
 }
@@ -190,6 +195,8 @@ where
         let rest = self.waiting.split_off(count);
         let some = std::mem::replace(&mut self.waiting, rest).into_iter();
         let shared = Arc::clone(&self.shared);
+        // A pipeline has no timeout of its own, but the wait counts towards those of its
+        // operations.
         let times = (None, self.waited);
         let arrival = self.arrival.clone();
         let charge = if self.waiting.is_empty() {
@@ -250,6 +257,7 @@ where
                 }
                 Poll::Ready(None) => self.input = None,
                 Poll::Pending => {
+                    // All input is read, so the next operations have not waited.
                     self.waited = Duration::ZERO;
                     break;
                 }
@@ -297,6 +305,8 @@ where
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
             if let Err(failure) = self.fill(context) {
+                // The operations that have started are still answered, and then the failure is
+                // sent.
                 self.input = None;
                 self.failure = Some(failure);
                 self.watches.cancel_all();

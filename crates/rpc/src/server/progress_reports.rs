@@ -1,4 +1,6 @@
-//! Tells another node that its [slow messages](crate::slow_messages) still arrive.
+//! Tells another node that its [slow messages](crate::slow_messages), large ones on a thin link,
+//! still arrive. Each such *progress report* becomes an empty response on the replication streams
+//! of the same connection.
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::watch;

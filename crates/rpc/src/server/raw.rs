@@ -1,4 +1,5 @@
-//! Serves `RawKV` from a [`RawStore`].
+//! Serves the gRPC service `RawKV` from a [`RawStore`]: the keys of one local store, without
+//! replication or versions. A *family* is a separate set of keys in that store.
 
 use std::future::ready;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A [`Store`] whose values come from a function.
+//! A read-only [`Store`] whose values come from a function of the program. It is behind
+//! `KvFrontEnd::read_only`.
 
 use bytes::Bytes;
 use dynamokv_api::{Caller, ErrorKind, Failure, HybridTime, Method, NodeId, Outcome, Outcomes};

@@ -1,4 +1,9 @@
-//! Replication streams: requests of another node, answered in the order in which they finish.
+//! The receiving side of a *replication stream*: the one gRPC stream on which another node sends
+//! its reads and writes for this replica. They are answered in the order in which they finish.
+//!
+//! The stream also carries *encoded* calls, such as those of Paxos (see `convert::encoded`), and
+//! *progress reports*, which tell the sender that a large request is still arriving. The *fence* of
+//! a message tells which ring its sender knows.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,7 +32,8 @@ pub(super) struct Replication<S, I> {
     /// Each is passed on as a response without results.
     progress_reports: BoxStream<'static, ()>,
     admission: Limit,
-    /// The period in which the stream has begun. After a pause, only reads of replicas are served.
+    /// The pause-free period in which the stream has begun. After a pause of the process, only
+    /// reads of replicas are served.
     arrival: Freshness,
     writes: FuturesUnordered<BoxFuture<'static, Vec<pb::ReplicaResult>>>,
     /// The reads of messages whose records are being loaded.
@@ -71,6 +77,7 @@ impl<S: PeerService, I> Replication<S, I> {
         }
     }
 
+    /// Starts the requests of a message. Fails only if the message has no fence.
     fn start(&mut self, message: pb::ReplicateRequest) -> crate::Result<()> {
         let fence = fence_from(message.fence)?;
         let permit = match self.admission.admit(message.requests.len()) {
@@ -97,6 +104,7 @@ impl<S: PeerService, I> Replication<S, I> {
             }
 
             let encoded = Encoded::take(&mut request);
+            // After a pause, the sender may have given up, so whatever can change data is refused.
             if let Some(late) = &late
                 && (encoded.is_some() || request.delta.is_some())
             {
@@ -132,6 +140,7 @@ impl<S: PeerService, I> Replication<S, I> {
             }
         }
 
+        // Reads wait together for their records to be loaded, so that they share a response.
         match self.service.prefetch(&mut reads.iter().map(|it| &it.read)) {
             None => self.read_all(reads, &permit),
             Some(prefetch) => {
@@ -261,6 +270,7 @@ where
 
 impl<S, I> Unpin for Replication<S, I> {}
 
+/// Keeps `permit` until `work` has ended.
 fn holding<R>(
     permit: Permit,
     work: impl Future<Output = R> + Send + 'static,

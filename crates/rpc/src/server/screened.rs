@@ -1,4 +1,6 @@
-//! Checks the messages of a call outside the memory budget, while they pass to tonic.
+//! Refuses the messages that would take too much memory to decode: those that are too long, or have
+//! too many elements in their lists (see `walk`). This is for the calls to which the memory budget
+//! does not apply, and checks their messages while they pass to tonic.
 //!
 //! Nothing is copied or kept. tonic decodes a message only when it has all of it, and never gets
 //! the end of one that is refused.
@@ -27,7 +29,7 @@ struct Screened {
     framing: Framing,
     /// `None` for a message that needs no check.
     walk: Option<Walk>,
-    /// Follows the messages that arrived in one frame with the refused one.
+    /// The error for the next poll. The messages before the refused one are passed on first.
     refusal: Option<Status>,
 }
 

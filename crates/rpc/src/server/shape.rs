@@ -1,4 +1,5 @@
-//! Tells where the request of a method has lists, and how long each may be.
+//! Computes the *shape* of each gRPC request: where it has lists, and how long each may be. `walk`
+//! checks encoded messages against it, before they are decoded.
 //!
 //! The shapes come from the protobuf descriptors, so a new list has a limit from the start.
 
@@ -37,7 +38,7 @@ pub(super) struct Field {
     pub(super) number: u64,
     /// `None` for a single message.
     pub(super) list: Option<List>,
-    /// That of the message, or of each element.
+    /// The shape of the field's message, or of each element of its list.
     pub(super) shape: Box<Shape>,
 }
 

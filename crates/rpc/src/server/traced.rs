@@ -19,6 +19,8 @@ pub(super) fn traced<B, F: Future<Output = Answer> + Send + 'static>(
 ) -> BoxFuture<'static, Answer> {
     let path = request.uri().path();
     let of_client = serves_clients(path) || serves(path, OPERATORS) || serves(path, CONTROL);
+    // A call of another node keeps the id of the client request that caused it, but gets no new
+    // one.
     let id = match request_id(request.headers()) {
         Some(id) if of_client || serves_peers(path) => id,
         None if of_client => ids.draw(),

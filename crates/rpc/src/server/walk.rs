@@ -2,8 +2,9 @@
 //! of two bytes may decode to hundreds.
 //!
 //! The walk takes the message in pieces of any size, and keeps none. It enters only the fields of
-//! the [`Shape`]. Each element of a list has counts of its own. A single message shares those of
-//! its parent, because protobuf merges its occurrences.
+//! the [`Shape`], which are those that are lists or contain some. Each element of a list has counts
+//! of its own. A single message shares those of its parent, because protobuf merges its
+//! occurrences.
 //!
 //! Invariant: a message that passes decodes to lists with room for at most [`ROOM_MAX`] elements.
 
@@ -53,6 +54,7 @@ pub(super) struct Size {
     pub(super) room: usize,
 }
 
+/// A message that the walk has entered. It ends at the position `end`.
 #[derive(Clone, Copy)]
 struct Scope {
     shape: &'static Shape,
@@ -66,6 +68,7 @@ struct Count {
     elements: usize,
 }
 
+/// What the next varint is in protobuf's encoding.
 #[derive(Clone, Copy)]
 enum Expected {
     Key,
@@ -131,6 +134,7 @@ impl Walk {
             }
         }
 
+        // Leave the messages that end here. The counts of a list's element end with it.
         while self.position == self.scope.end
             && matches!(self.expected, Expected::Key)
             && let Some(parent) = self.around.pop()
@@ -145,6 +149,7 @@ impl Walk {
 
     fn take_key(&mut self, key: u64) -> Result<(), Status> {
         let shape = self.scope.shape;
+        // A key has the number of its field above three bits for the wire type.
         let field = shape.iter().find(|field| field.number == key >> 3);
         let field = field.filter(|_| self.groups == 0);
         match WireType::try_from(key & 7) {
@@ -160,6 +165,7 @@ impl Walk {
             _ => return Err(malformed("a field has an invalid wire type")),
         }
 
+        // A list of numbers may come unpacked, with a key for each element.
         let list = field.and_then(|field| field.list.as_ref());
         list.map_or(Ok(()), |list| self.count(list, 1))
     }

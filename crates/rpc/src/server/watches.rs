@@ -1,5 +1,7 @@
-//! Watches at the gRPC port. One that waits holds no permit, no place in the window of its
-//! pipeline, and no memory of the budget: the store limits their number.
+//! Runs the watches of gRPC clients, alone in a call or many on one pipeline.
+//!
+//! A watch that waits does not count as a request in progress, on the server or in its pipeline,
+//! and holds no memory of the budget. The store limits the number of watches instead.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -23,7 +25,8 @@ use crate::pb::{self, call::Operation};
 
 /// Greatest number of watches of one pipeline, with those whose replies are not sent yet.
 const WATCHES_MAX: usize = 32_768;
-/// While their unsent replies have this size, further ones are dropped.
+/// While the unsent replies of a pipeline's watches have this size, further watches end with a
+/// failure in place of their reply.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 
 /// Completes when the watches of a gRPC call must end; see [`Session::interruption`].
@@ -70,6 +73,7 @@ pub(super) fn run<'a>(
     let id = call.id;
     let calls = std::iter::once((0, detached(call)));
     let times = (carried, Duration::ZERO);
+    // A watch only reads, so a pause of the process does not matter to it.
     let mut replies = batch::start(store, caller, calls, times, &Freshness::default());
 
     async move {

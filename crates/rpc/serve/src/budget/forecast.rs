@@ -1,7 +1,10 @@
-//! Predicts the size of a reply, which is not known before it is read.
+//! Predicts the size of a reply, so that a request can reserve memory for it in the budget before
+//! the store is asked.
 //!
 //! If each read reserved the largest value, few could run at once. So a table has the last size of
-//! the keys in use, and only the others reserve that much.
+//! the keys in use, and only the others reserve that much. The table is indexed by a *subject*: the
+//! hash of a key, and of whatever else decides the size of the reply. A *program* is an encoded
+//! list of Redis commands that a node runs on one key.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -14,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Purpose;
 use super::ledger::SMALL_BYTES;
 
-/// The unit of sizes. A reply below it is covered by the charge of its request.
+/// The unit of sizes. A smaller reply reserves nothing: its request's memory covers it.
 pub(super) const KIB: usize = 1 << 10;
 /// The table takes 1/128 of the memory limit, and at most 32 MiB.
 const LIMIT_BYTES_PER_SLOT: usize = 512;
@@ -89,6 +92,7 @@ impl Forecast {
                 nothing()
             }
             Operation::Get(get) if !get.program.is_empty() => self.of_program(key, &get.program),
+            // With `after`, it reads a further page of a large key, which the last arm handles.
             Operation::Get(get) if get.after.is_empty() => self.of_value(self.size(key), Some(key)),
             Operation::Mutation(mutation) => self.of_mutation(key, mutation),
             Operation::Write(write) => match write.clone().try_into() {
@@ -104,6 +108,7 @@ impl Forecast {
 
     fn of_crdt(&self, key: u64, crdt: &Crdt) -> Estimate {
         let of_write = |written: usize| {
+            // A large write is copied on its way, as in `of_mutation`.
             let bytes = if written > SMALL_BYTES {
                 2 * written
             } else {
@@ -164,6 +169,7 @@ impl Forecast {
         self.slot(hash).store(tag(hash) << 16 | kib as u32, Relaxed);
     }
 
+    /// Reserves the `known` size as a reply, or else the largest value as a read of unknown size.
     fn of_value(&self, known: Option<usize>, subject: Option<u64>) -> Estimate {
         Estimate {
             purpose: known.map_or(Purpose::Read, |_| Purpose::Reply),
@@ -172,9 +178,9 @@ impl Forecast {
         }
     }
 
-    /// A page is merged from those of two replicas. The last one tells nothing of its size, but
-    /// after a large one it waits among the large replies, and not before the reads of small
-    /// callers.
+    /// Reserves two full pages, since a page is merged from those of two replicas. The size of the
+    /// last page predicts nothing, and only chooses the queue: after a large page, the request
+    /// waits among the large replies, where it does not delay the reads of small callers.
     fn of_page(&self, key: u64) -> Estimate {
         let subject = xxh3_64_with_seed(b"page", key);
         let last = self.size(subject).filter(|bytes| *bytes > PAGE_BYTES / 2);
@@ -184,7 +190,7 @@ impl Forecast {
         }
     }
 
-    /// A program loads the whole value, however little of it it returns.
+    /// Estimates a program. It loads the whole value, however little of it it returns.
     fn of_program(&self, key: u64, program: &Bytes) -> Estimate {
         let value = self.size(key);
         let subject = xxh3_64_with_seed(program, key);
@@ -219,7 +225,7 @@ impl Forecast {
     }
 }
 
-/// Never 0, which marks an empty slot.
+/// Returns the 16 bits of a hash that its slot stores. Never 0, which marks an empty slot.
 fn tag(hash: u64) -> u32 {
     ((hash >> 48) as u32).max(1)
 }

@@ -26,6 +26,7 @@ const LITTLE_BYTES: usize = 24 << 10;
 pub(super) const STALL: Duration = Duration::from_secs(2);
 /// Longest wait for memory. It outlasts the connections that stall.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(3);
+/// Interval at which a waiting charge looks for stalled connections.
 pub(super) const SWEEP_EVERY: Duration = Duration::from_millis(200);
 
 pub(super) type AccountId = u64;
@@ -49,7 +50,7 @@ pub enum Purpose {
 impl Purpose {
     const ALL: [Self; 4] = [Self::Request, Self::Reply, Self::Read, Self::Backlog];
 
-    /// Its share of the budget. The last two sixteenths are for small charges.
+    /// Returns its share of the budget. The last two sixteenths are for small charges.
     fn sixteenths(self) -> usize {
         match self {
             Self::Request | Self::Read => 4,
@@ -64,6 +65,7 @@ impl Purpose {
 pub(super) struct Entry {
     pub(super) purpose: Purpose,
     pub(super) bytes: usize,
+    /// Whether only the client can release it, by reading a reply or by finishing a request.
     pub(super) awaits_client: bool,
     keyspace: KeyspaceId,
     /// Whether it lies in the share of small charges, and not in that of its purpose.
@@ -121,7 +123,7 @@ pub(super) struct Ticket {
     place: Place,
 }
 
-/// The rank of a change, and the number of its arrival.
+/// The order in a queue, lowest first: the `Ledger::rank` of a change, then its arrival.
 type Place = (u32, u64);
 
 /// Bytes by share.
@@ -159,8 +161,8 @@ struct Balance {
     /// Bytes that only the client can release.
     awaited: usize,
     progress_at: Instant,
-    /// Until then large charges do not wait, since one has waited in vain. Otherwise a pipeline
-    /// would take minutes to fail.
+    /// Until this time, large charges fail without waiting, since one has just timed out. Otherwise
+    /// a pipeline would take minutes to fail.
     fail_fast_until: Instant,
     /// Closes the connection; `None` once that is under way.
     evict: Option<Arc<Notify>>,
@@ -178,6 +180,7 @@ struct Waiter {
     _grant: oneshot::Sender<()>,
 }
 
+/// All charges of a budget, and the changes that wait for room, in one queue for each purpose.
 #[derive(Default)]
 pub(super) struct Ledger {
     size: usize,
@@ -307,6 +310,7 @@ impl Ledger {
     /// Closes stalled connections, the largest first, until their memory covers what the others
     /// wait for. O(accounts + waiters).
     pub(super) fn evict_stalled(&mut self, now: Instant) {
+        // Every waiting charge calls this, and one sweep serves all of them.
         if self.swept_at.is_some_and(|at| now < at + SWEEP_EVERY / 2) {
             return;
         }
@@ -359,6 +363,8 @@ impl Ledger {
         let before = change.from.awaited_bytes();
         let after = change.to.awaited_bytes();
         let is_finished = before > 0 && after == 0;
+        // The time until a stall counts from when the server begins to wait for the client, and
+        // anew from each transfer that the client finishes.
         if balance.awaited == 0 || is_finished {
             balance.progress_at = now;
         }
@@ -385,7 +391,8 @@ impl Ledger {
         (*largest != change.to.keyspace && change.to.bytes_of_keyspace() > 0).then_some(*bytes)
     }
 
-    /// All keyspaces but the largest user can always hold half of the share of replies.
+    /// Returns whether a change fits into the reserve of the keyspaces other than the one that
+    /// holds the most. Together they can always hold half of the share of replies.
     fn fits_beside_largest(&self, change: Change) -> bool {
         self.larger_keyspace(change).is_some_and(|largest| {
             let all = self.used.of(Purpose::Reply) + self.used.of(Purpose::Read);
@@ -406,6 +413,8 @@ impl Ledger {
         }
     }
 
+    /// Returns the priority of a change in its queue; the lowest is granted first.
+    ///
     /// A charge that grows comes first, since it releases nothing until it is complete. Then come
     /// the accounts that hold the least, and of these the small charges; those of the keyspace that
     /// holds the most come last.
@@ -414,6 +423,7 @@ impl Ledger {
             return 0;
         }
         let bytes = self.held_by(change.account) + change.to.bytes.min(SMALL_BYTES);
+        // `usize::BITS` exceeds any logarithm below, so the keyspace decides before the size.
         let of_keyspace = self.larger_keyspace(change).map_or(usize::BITS, |_| 0);
         1 + of_keyspace + (1 + bytes / SMALL_BYTES).ilog2()
     }
@@ -427,7 +437,8 @@ impl Ledger {
         self.size / 16 * purpose.sixteenths()
     }
 
-    /// A charge that is alone in its share always fits, so that the largest value can be served.
+    /// Returns whether a change fits into the share of its purpose. A charge that is alone there
+    /// always fits, so that the largest value can be served.
     fn fits(&self, change: Change) -> bool {
         use Purpose::{Read, Reply};
 
@@ -445,7 +456,8 @@ impl Ledger {
         others == 0 || others + change.to.bytes <= share
     }
 
-    /// The second half of that share is only for accounts that hold next to nothing.
+    /// Returns whether a change fits into the share of small charges. The second half of that share
+    /// is only for accounts that hold next to nothing.
     fn fits_as_small(&self, change: Change) -> bool {
         let share = self.size / 8;
         let bytes = change.to.bytes;

@@ -1,4 +1,8 @@
-//! Starts each request when its reply has room in the budget.
+//! Wraps a store so that each request starts only when the memory budget has room for its reply.
+//!
+//! A request first reserves the size that `forecast` predicts, as a *charge* on the *account* of
+//! its connection. When the reply is there, the charge is *settled*: set to the real size. A read
+//! whose reply is larger and finds no room drops that reply, waits for room, and runs again.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,12 +21,13 @@ use super::forecast::{Estimate, Forecast, KIB};
 use super::ledger::{SMALL_BYTES, WAIT_MAX};
 use super::{Account, Charge, Purpose};
 
-/// Shorter than a pause of the process, across which no write may be carried.
+/// Longest wait of a write for memory. It is below the 750 ms from which the process counts as
+/// paused, since a write from before a pause must not begin (see `freshness`).
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(740);
 /// What a value or key of a reply takes beside its bytes.
 const BESIDE_BYTES: usize = 128;
 
-/// A store as one connection uses it.
+/// A store whose replies are charged to the account of one connection.
 pub(super) struct Metered {
     pub(super) store: Arc<dyn Store>,
     pub(super) account: Account,
@@ -73,6 +78,7 @@ type Admission = Result<(Request, Reserved), (usize, Failure)>;
 struct Reserved {
     index: usize,
     charge: Charge,
+    /// The hash under which the forecast records the real size.
     subject: Option<u64>,
     /// A copy of a read, which is retried if its reply needs more room than there is.
     read: Option<Request>,
@@ -86,6 +92,7 @@ struct Batch<'a> {
 }
 
 impl MeteredCall<'_> {
+    /// Puts a request into `admitted` if its reply has room now, and otherwise into `waiting`.
     fn admit(&mut self, index: usize, mut request: Request, estimate: Estimate, since: Instant) {
         self.metered.account.set_keyspace(request.keyspace());
         let mut reserved = Reserved {
@@ -96,6 +103,7 @@ impl MeteredCall<'_> {
             since,
         };
         let is_large = estimate.purpose == Purpose::Reply && estimate.bytes > SMALL_BYTES;
+        // A large reply goes through `wait` even if it has room, for the yield there.
         if reserved.charge.try_set(estimate.bytes) && !is_large {
             return self.admitted.push((request, reserved));
         }
@@ -111,7 +119,8 @@ impl MeteredCall<'_> {
             .push(Box::pin(admission));
     }
 
-    /// Another read may have found the size of the key while this one waited.
+    /// Admits a request after its wait. If its size was unknown, it is estimated again: another
+    /// read may have found the size of the key meanwhile.
     fn readmit(&mut self, request: Request, reserved: Reserved) {
         let was_unknown = reserved.charge.purpose() == Purpose::Read;
         let estimate = was_unknown.then(|| self.forecast.estimate(&request));
@@ -184,6 +193,7 @@ impl MeteredCall<'_> {
         if charge.purpose() != Purpose::Reply {
             charge = self.metered.account.charge(Purpose::Reply);
         }
+        // A write cannot run again, so its reply is charged below even without room.
         let has_room = bytes <= charge.bytes() + KIB || charge.try_set(bytes);
         if let Some(mut read) = reserved.read.filter(|_| !has_room) {
             let mut since = reserved.since;
@@ -204,6 +214,7 @@ impl MeteredCall<'_> {
         }
 
         charge.set(bytes);
+        // The charge travels with the response, and ends when the encoder drops these bytes.
         if let Some(last) = last_bytes(&mut response) {
             *last = charge.attach(std::mem::take(last));
         }
@@ -263,6 +274,7 @@ async fn wait(
     tokio::task::yield_now().await;
 
     let waited = began.elapsed();
+    // The process may have been paused during the wait; see `WRITE_WAIT_MAX`.
     if is_write && waited > longest {
         return Err(charge.refuse(bytes).into());
     }

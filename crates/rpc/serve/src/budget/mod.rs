@@ -58,6 +58,7 @@ impl Budget {
         // A value is copied on its way, so each byte of the budget needs several that are free.
         let mut ledger = self.0.ledger.lock();
         let affordable = ledger.used() + free / 3;
+        // The budget follows the free memory, between a sixteenth and a quarter of the limit.
         ledger.resize(affordable.clamp(limit / 16, limit / 4));
         self.0.limit.store(limit, Relaxed);
     }

@@ -1,4 +1,4 @@
-//! A histogram without a lock.
+//! A histogram for metrics that requests update without a lock.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -14,6 +14,7 @@ pub struct Buckets {
     /// The greatest number of each bucket, and its count.
     counts: Box<[(u64, AtomicU64)]>,
     sum: AtomicU64,
+    /// How many of the counted numbers make one unit of the metric.
     per_unit: f64,
 }
 
