@@ -1,4 +1,7 @@
 //! Warns of the removals that stay in effect when a membership change is cancelled.
+//!
+//! A node that replaces a member has that member removed. Cancelling withdraws the join of the
+//! replacement, but the removal stays.
 
 use dynamokv_api::command;
 use dynamokv_rpc::gossip::KEY_REPLACES;

@@ -1,4 +1,5 @@
-//! Asks the nodes of a cluster.
+//! The client by which the console and the command line ask the nodes of a cluster: any one that
+//! answers, or each of them. It finds the members through the seeds.
 
 use std::time::Duration;
 
@@ -18,12 +19,14 @@ use crate::Error;
 
 /// Nodes that are asked at the same time.
 pub(crate) const AT_ONCE: usize = 64;
-/// A node that is silent delays each look by this time.
+/// Default timeout of a call. A node that is silent delays each refresh of the page by this time.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A preview of 1,000 nodes, or the hottest keys if they are long, exceed the default.
+/// Greatest size of an answer. The preview of a change among 1,000 nodes, or the hottest keys if
+/// they are long, exceed tonic's default.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-/// Makes a function that sends a request over a channel.
+/// Makes the `call` argument of `Cluster::ask` and its variants from a method of a generated
+/// client.
 macro_rules! method {
     ($client:ident :: $method:ident) => {
         |channel, request| async move {
@@ -42,7 +45,7 @@ pub struct Cluster {
     security: ClientSecurity,
     timeout: Duration,
     links: Links,
-    /// Where any node is looked for, the last one that has answered first.
+    /// The addresses that `ask_any` tries in order. The one that has answered last comes first.
     addresses: Mutex<Vec<String>>,
     /// The id of the cluster, which keeps the calls from the nodes of other ones.
     id: Mutex<Option<u64>>,
@@ -104,10 +107,12 @@ impl Cluster {
         let answer = answer.await.inspect_err(|_| *self.id.lock() = None);
         let mut members = answer?.members;
         members.retain(|member| member.status() != NodeStatus::Left);
+        // Shorter names first, so that `node9` comes before `node10`.
         members.sort_by(|one, other| {
             (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name))
         });
 
+        // Keep the address that has just answered, then the seeds, then a few live members.
         let mut addresses = self.addresses.lock();
         addresses.truncate(1);
         let live = members
@@ -139,6 +144,7 @@ impl Cluster {
             async move {
                 match self.ask(&address, message, call).await {
                     Err(Error::Unreachable(cause)) => Err(format!("{address}: {cause}")),
+                    // A refusal is an answer too, and ends the search.
                     answer => {
                         self.addresses.lock().sort_by_key(|other| *other != address);
                         Ok(answer)

@@ -1,4 +1,5 @@
-//! Compares the copies that the nodes have of one key.
+//! Compares the copies that the nodes have of one key, for the console's page on that key. A copy
+//! is *behind* another one if its causal context lacks a write that the other has seen.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -33,6 +34,7 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
             &location.fallbacks[..location.fallbacks.len().min(2 * location.owners.len())],
         ),
     ];
+    // Each node is asked once, in the first of its roles.
     let mut asked = Vec::<Member>::new();
     let mut named = Vec::new();
     for (role, ids) in roles {
@@ -58,6 +60,7 @@ pub(crate) async fn copies(cluster: &Cluster, request: ReadCopyRequest) -> Resul
 
     let mut copies = Vec::new();
     for (at, answer) in answers.into_iter().enumerate() {
+        // A refusal fails the whole request. A fallback is shown only if it has the key.
         if let Err(error @ (Error::Denied(_) | Error::Refused(_))) = answer {
             return Err(error);
         } else if named[at] == "fallback" && seen[at].as_ref().is_none_or(CausalContext::is_empty) {

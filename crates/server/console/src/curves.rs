@@ -1,4 +1,5 @@
-//! The time series of the load of the whole cluster in the last hour.
+//! Keeps the load of the whole cluster in the last hour, for the charts of the console. Each node
+//! reports samples of its own load, and those of the same time are added up.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use crate::traffic::{self, Rates};
 
 const KEPT_MS: u64 = 3_600_000;
 
-/// The sums of the nodes' samples, by their time. Those of a node that has died stay.
+/// The sums of the nodes' traffic and hints, by the time of the samples. Those of a node that has
+/// died stay.
 #[derive(Debug, Default)]
 pub(crate) struct Curves(BTreeMap<u64, (Traffic, u64)>);
 
@@ -25,7 +27,7 @@ impl Curves {
         self.0 = self.0.split_off(&now_ms.saturating_sub(KEPT_MS));
     }
 
-    /// Later points still lack the samples of some nodes.
+    /// Returns the points up to `time_ms`. Later ones still lack the samples of some nodes.
     pub(crate) fn until(&self, time_ms: u64) -> Vec<Point> {
         let point = |(time_ms, (sum, hints)): (&u64, &(Traffic, u64))| {
             let of = Rates::of(sum);

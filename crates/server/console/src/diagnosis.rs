@@ -1,6 +1,10 @@
-//! Finds the causes in what the nodes report, for the page and for `dynamokv status --all`.
+//! Finds the causes behind the problems that the nodes report, for the console's page and for
+//! `dynamokv status --all`. `health` turns the findings into one sentence.
 //!
-//! One node cannot tell a partition from a crash, but the reports of all nodes can.
+//! One node cannot tell a network partition (a *cut*) from a crash, but the reports of all nodes
+//! can. A member is `up`, `down`, `cut` (it runs, but is cut off from most others) or `silent`
+//! (live for the others, but it does not answer the caller). A *symptom* is a problem that another
+//! one explains.
 #![allow(clippy::exhaustive_structs)] // The command line of the same release fills them in.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +17,7 @@ pub use crate::health::{Health, Problem};
 use crate::ring;
 pub use crate::ring::of as ring_of;
 
-/// The others notice a start within this time.
+/// Time within which the other nodes notice that a node has started.
 pub(crate) const START_MS: u64 = 10_000;
 const PROBLEMS_MAX: usize = 100;
 /// The kinds of problems that a node reports because it cannot reach another.
@@ -39,7 +43,7 @@ const SYMPTOMS_OF_FULL: &[&str] = &["exchange", "hints", "strays", "deletes"];
 pub struct Report<'a> {
     pub member: &'a Member,
     pub answer: Option<Answer<'a>>,
-    /// Whether it was asked in vain.
+    /// Whether it was asked, and did not answer.
     pub is_silent: bool,
 }
 
@@ -212,6 +216,7 @@ fn running<'a>(
 fn cut_off<'a>(reports: &'a [Report<'a>]) -> BTreeSet<&'a str> {
     let observers = running(reports).filter(|(member, _)| member.in_ring);
     let ids = BTreeSet::from_iter(observers.clone().map(|(member, _)| member.node.as_str()));
+    // For each node, the running nodes that it takes to be down.
     let missed = observers.map(|(member, answer)| {
         let down = answer
             .problems
@@ -223,6 +228,7 @@ fn cut_off<'a>(reports: &'a [Report<'a>]) -> BTreeSet<&'a str> {
     let missed = BTreeMap::from_iter(missed);
 
     let fewest = missed.values().map(BTreeSet::len).min();
+    // `far` is what one node misses, and so a candidate for the other side of a cut.
     let is_cut_off = |far: &&BTreeSet<&str>| {
         let mut near = missed.iter().filter(|(id, _)| !far.contains(**id));
         let is_agreed = near.all(|(_, theirs)| far.iter().all(|id| theirs.contains(*id)));
@@ -273,7 +279,7 @@ fn unreached<'a>(reports: &'a [Report<'a>], states: &States) -> Vec<Problem> {
     all
 }
 
-/// Returns the ids of the nodes that refuse writes for lack of free space.
+/// Returns the ids of the nodes that refuse writes for lack of disk space or memory.
 fn full<'a>(reports: &'a [Report<'a>]) -> Vec<&'a str> {
     let is_full = |problem: &pb::Problem| FULL.contains(&problem.kind.as_str());
     let full = answers(reports).filter(|(_, answer)| answer.problems.iter().any(is_full));
@@ -291,6 +297,8 @@ fn is_symptom_of_full(problem: &pb::Problem, member: &Member, full: &[&str]) -> 
     SYMPTOMS_OF_FULL.contains(&problem.kind.as_str()) && full.iter().any(is_involved)
 }
 
+/// Merges the problems of all nodes by their text. Causes come before symptoms, and among them
+/// those that keep a node from being ready.
 fn problems(reports: &[Report<'_>], states: &States) -> Vec<Problem> {
     let has_outage = has_outage(states);
     let full = full(reports);

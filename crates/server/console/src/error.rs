@@ -3,7 +3,7 @@
 use dynamokv_rpc::operator::root_cause;
 use tonic::{Code, Status};
 
-/// Why the nodes have not told something.
+/// Why a request to the nodes has failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

@@ -47,6 +47,7 @@ impl Cluster {
     pub async fn events(&self) -> Result<Events, Error> {
         let members = self.members().await?;
         let request = |_: &_| ReadActivityRequest {
+            // This asks for no samples of the load.
             samples_after_ms: u64::MAX,
             events_after: 0,
         };
@@ -77,6 +78,8 @@ pub(crate) fn seen_by(name: &str, events: Vec<ClusterEvent>) -> impl Iterator<It
 pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
     events.sort_by_key(|event| event.time_ms);
     let mut merged = Vec::<Event>::new();
+    // For each state, such as whether one node is live: the index of its last event in `merged`.
+    // Many nodes report the same change, and an event that repeats the last one is merged into it.
     let mut last = HashMap::new();
     for event in events {
         let state = match event.kind.as_str() {
@@ -117,6 +120,7 @@ pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
     merged
 }
 
+/// Returns whether an event reports the same change as the last one of its state.
 fn repeats(event: &Event, earlier: &Event) -> bool {
     /// The same problem of another node is another event after this time.
     const APART_MS: u64 = 30_000;

@@ -1,4 +1,5 @@
-//! Says in one sentence how the cluster is, and what helps.
+//! Says in one sentence how healthy the cluster is, and what the operator can do. `diagnosis`
+//! collects the findings, and the sentence is about the worst of them.
 
 use dynamokv_api::command;
 use serde::Serialize;
@@ -34,7 +35,7 @@ pub struct Problem {
     pub is_symptom: bool,
 }
 
-/// What the sentence is made from. Nodes have their names.
+/// What the sentence is made from. Nodes are given by their names.
 #[derive(Debug, Default)]
 pub(crate) struct Findings<'a> {
     pub(crate) members: usize,
@@ -147,6 +148,7 @@ impl Findings<'_> {
         }
     }
 
+    /// Returns the level, and the end of the sentence: what the nodes that are down mean for keys.
     fn effect(&self) -> (&'static str, String) {
         let all = self.replicas;
         match self.owners_left {

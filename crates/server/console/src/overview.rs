@@ -1,4 +1,8 @@
-//! Follows the cluster, and describes it for the page.
+//! Polls the cluster, and describes it as JSON for the main view of the console's page.
+//!
+//! A *look* is one poll. It asks at most `AT_ONCE` members, so in a larger cluster the members take
+//! turns, and the page shows the last answer of each. A node sends only the samples of its load and
+//! the events that are new since its last answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +30,7 @@ pub(crate) struct Overview {
     nodes: BTreeMap<String, Seen>,
     curves: Curves,
     events: Vec<Event>,
-    /// With the version of its topology.
+    /// The ring, after the version of the topology from which it was computed.
     ring: Option<(u64, Option<PartitionRing>)>,
     /// The member with which the next look begins.
     turn: usize,
@@ -39,6 +43,7 @@ struct Seen {
     answer: Option<Result<ReadActivityResponse, Error>>,
     /// `None` unless it has answered.
     resources: Option<pb::ReadResourcesResponse>,
+    /// The next request to it, which names the last sample and event that it has sent.
     next: pb::ReadActivityRequest,
     /// Requests a second in its last sample.
     requests: f64,
@@ -46,6 +51,7 @@ struct Seen {
     answered_ms: u64,
 }
 
+/// The JSON that the page gets.
 #[derive(Serialize)]
 pub(crate) struct Shown<'a> {
     name: Option<&'a str>,
@@ -78,7 +84,8 @@ async fn replicas_set(cluster: &Cluster) -> Option<u32> {
 }
 
 impl Overview {
-    /// Asks the nodes whose turn it is. Nothing changes between two waits, so it may be cancelled.
+    /// Asks the members whose turn it is, and describes the cluster. Cancel-safe: each change of
+    /// `self` is complete before the next wait.
     pub(crate) async fn look(&mut self, cluster: &Cluster) -> Result<Shown<'_>, Error> {
         let members = cluster.members().await?;
         let asked = members
@@ -106,7 +113,7 @@ impl Overview {
             replicas_set(cluster),
         );
 
-        // A node outside of a cluster has none.
+        // The answer has no topology if the known one is current, or its node is in no cluster.
         if let Ok(pb::TopologyResponse {
             version,
             topology: Some(topology),
@@ -209,6 +216,8 @@ impl Overview {
             shown
         };
 
+        // The charts end at the last sample that all nodes have sent, except those that have just
+        // started.
         let sampled = answers
             .iter()
             .filter(|(_, answer)| answer.uptime_ms > START_MS);

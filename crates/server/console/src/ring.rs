@@ -1,4 +1,5 @@
-//! The ring, as far as a picture can show it.
+//! Rebuilds the ring from the topology that a node reports. The console draws it as *arcs*, one for
+//! each sampled partition, and counts the replicas that are left when nodes are down.
 
 use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroU32;
@@ -6,7 +7,7 @@ use std::num::NonZeroU32;
 use dynamokv_ring::{Member, NodeId, PartitionRing, Placement};
 use dynamokv_rpc::pb;
 
-/// More would be thinner than a pixel.
+/// Greatest number of arcs. More would be thinner than a pixel.
 const ARCS_MAX: usize = 256;
 
 /// Computes the ring of a topology. O(partitions * N * log N).
@@ -19,6 +20,7 @@ pub fn of(topology: pb::Topology) -> Option<PartitionRing> {
             .with_zone(node.zone.as_str())
     });
     let ring = PartitionRing::new(topology.partitions, topology.replicas as usize, members);
+    // Another fingerprint means that the nodes place the keys differently than computed here.
     ring.ok()
         .filter(|ring| ring.fingerprint() == topology.fingerprint)
 }

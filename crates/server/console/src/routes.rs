@@ -1,4 +1,8 @@
-//! Answers the scripts of the page.
+//! The HTTP server of the web console, and the JSON routes under `/api` that its page calls.
+//!
+//! A *viewer* is a user of the page. The console asks the nodes under its own identity, and shares
+//! their answers among viewers, so the routes check the roles of each viewer themselves. `site`
+//! serves the files, and keeps the pages of other hosts away.
 
 use std::io;
 use std::sync::Arc;
@@ -33,7 +37,7 @@ use crate::{Cluster, Error, Top, cancel_warnings, copies};
 
 /// All viewers share an answer for so long.
 const SHARED_FOR: Duration = Duration::from_millis(900);
-/// A browser opens six.
+/// Greatest number of connections. One browser opens up to six.
 const CONNECTIONS_MAX: usize = 256;
 const KEYS_SHOWN: usize = 10;
 
@@ -155,6 +159,7 @@ impl<T> Default for Recent<T> {
 }
 
 impl<T: Clone> Recent<T> {
+    /// Returns the last answer if it is recent, and otherwise awaits `ask` and keeps its result.
     async fn or(&mut self, ask: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         if let Some((_, answer)) = self.0.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
             return answer.clone();
@@ -229,7 +234,8 @@ struct Keyspace {
     name: String,
 }
 
-/// Tells the page which requests a keyspace takes. One that it refuses would count as an error.
+/// Tells the page which requests a keyspace takes, so that it sends no others. Those would count as
+/// errors of the cluster.
 async fn keyspace(State(shared): With, Query(Keyspace { name }): Query<Keyspace>) -> Answer {
     let request = pb::SettingsRequest::default();
     let call = method!(AdminClient::settings);
@@ -283,7 +289,7 @@ async fn key(
     Ok(Json(shown))
 }
 
-/// Without any field, it is the change in progress.
+/// The membership change to preview. Without any field, it is the change in progress.
 #[derive(Deserialize)]
 struct Planned {
     zone: Option<String>,

@@ -1,4 +1,7 @@
-//! Serves the files of the page, and keeps the pages of other hosts away.
+//! Serves the files of the console's page, and keeps the pages of other hosts away from its routes.
+//!
+//! *Spares* are the consoles of other members, to which a page turns if its own console dies. So
+//! their pages may send requests to this one, and the policy of this page allows requests to them.
 
 use axum::Extension;
 use axum::http::header::{self, HOST, ORIGIN};
@@ -8,7 +11,8 @@ use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_http::{AllowedHosts, Site};
 use subtle::ConstantTimeEq;
 
-/// Only a script can send a header of its own, and one of another host only after it has asked.
+/// The header that each request to the routes must have. Only a script can add a header, and a
+/// script of another host only after a CORS preflight.
 const PROOF: &str = "x-dynamokv-console";
 /// Consoles to which a page may turn.
 const SPARES_MAX: usize = 16;
@@ -23,6 +27,7 @@ const FILES: &[(&str, &str)] = files!(
     "maintenance.js" "playground.js" "crdts.js" "cancel.js" "deletion.js"
 );
 
+/// Checks each request before the routes get it, and answers those for files.
 pub(crate) struct Screen {
     pub(crate) hosts: AllowedHosts,
     /// Returns the addresses of all consoles of the cluster.
@@ -34,6 +39,7 @@ pub(crate) struct Screen {
 impl Screen {
     /// Returns the consoles that the policy of the page allows.
     pub(crate) fn spares(&self) -> Vec<String> {
+        // The addresses go into a header and into files, so they must have no special characters.
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-:".contains(&byte);
         let others = (self.others)().into_iter();
         others
@@ -100,6 +106,7 @@ impl Site for Screen {
         if let Some(reason) = self.refusal(headers) {
             return Some(forbidden(reason));
         } else if method == Method::OPTIONS {
+            // A CORS preflight, whose answer `headers` adds.
             return Some(StatusCode::NO_CONTENT.into_response());
         } else if let Some(file) = method.is_safe().then(|| self.file(uri.path())).flatten() {
             return Some(file);

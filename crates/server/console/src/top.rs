@@ -101,7 +101,8 @@ impl Top {
             traffic::add(&mut sum.traffic, &usage.traffic.clone().unwrap_or_default());
         }
 
-        // N if all nodes have counted all their partitions.
+        // How many copies of the data were counted: N, if all nodes have counted all their
+        // partitions. The sums are divided by it to get the size of one copy.
         let copies: f64 = answers.iter().map(|answer| answer.counted_share).sum();
         let of_one = |sum: u64| (copies > 0.0).then(|| (sum as f64 / copies).round() as u64);
         let keyspaces = sums.into_iter().map(|(name, sum)| KeyspaceUse {
@@ -135,7 +136,8 @@ impl Top {
     }
 }
 
-/// `join` makes one amount of those that two nodes have for a key.
+/// Merges the keys that the nodes report, the greatest amount first. `join` makes one amount of
+/// those that two nodes have for a key.
 fn rank<'a>(
     keys: impl Iterator<Item = &'a RankedKey>,
     join: fn(f64, f64) -> f64,

@@ -44,9 +44,11 @@ pub(crate) fn add(sum: &mut Traffic, other: &Traffic) {
     }
 }
 
-/// Takes the durations in a bucket to be spread evenly, as Prometheus does.
+/// Returns a quantile of a histogram of durations. Takes the durations in a bucket to be spread
+/// evenly, as Prometheus does.
 fn quantile_ms(buckets: &[f64], share: f64) -> Option<f64> {
     let mut left = buckets.iter().sum::<f64>() * share;
+    // The first bucket ends at 0.1 ms, and each further bound is twice the last.
     let mut from = 0.0;
     let mut to = 0.1;
     for &count in buckets {

@@ -104,6 +104,7 @@ impl Gateway {
             let help = "remove `tls-clients`, or set `insecure = true` if this is intended";
             tracing::warn!(port, address, help, "port open to everyone");
         }
+        // The gateway passes the access tokens of its clients on to the nodes.
         let forwards_plainly = guard.clients != TlsMode::Off && guard.nodes != TlsMode::Required;
         if forwards_plainly
             && config

@@ -1,4 +1,4 @@
-//! Metrics and readiness of a gateway.
+//! Answers the readiness probe of a gateway, and writes its metrics.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::upstream::Upstream;
 
-/// A gateway as operators' tools see it.
+/// The parts of a gateway from which its readiness and its metrics are read.
 #[derive(Clone)]
 pub(crate) struct Scrape {
     pub(crate) upstream: Upstream,

@@ -1,4 +1,9 @@
-//! The cluster behind the gateway: a client, once a seed has answered.
+//! The `Store` behind all ports of a gateway. It forwards each request through a client of the
+//! cluster, and counts it for the metrics. Requests fail until a seed has answered.
+//!
+//! A *validation* is an internal read by which the Redis front end checks that a key has not
+//! changed since an earlier read. That read was counted, so a successful validation is not. A
+//! *pause* is a time in which this process did not run.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -35,7 +40,7 @@ struct Connected {
     client: Client,
     /// Names the gateway alone, because its clients may not reach the nodes.
     topology: Arc<Topology>,
-    /// What `topology` names.
+    /// The cluster ids in `topology`.
     ids: ClusterIds,
 }
 
@@ -87,7 +92,7 @@ impl Upstream {
         })
     }
 
-    /// Tries the requests in shared messages, and then sends each that is left.
+    /// Tries the requests in one message for each node, and then sends each unanswered one alone.
     async fn call_together<'a>(
         &'a self,
         caller: &'a dyn Caller,
@@ -134,7 +139,8 @@ impl Upstream {
                 Err(failure) => Err(request.unsent(failure)),
             };
 
-            // Each client learns the clock by such a refusal. The attempt that follows is counted.
+            // A refusal with the cluster's clock is a normal step, by which a client learns that
+            // clock. Only the attempt that follows is counted.
             let tells_clock = matches!(&outcome, Err(failure) if failure.clock_ms.is_some());
             let is_counted = is_validation && outcome.is_ok();
             // The wait of a watch is no latency.
@@ -197,13 +203,14 @@ async fn connect(config: &GatewayConfig, security: ClientSecurity) -> Client {
     }
 }
 
-/// The ids of a cluster and of its predecessor.
+/// The ids of a cluster and of its predecessor, the cluster that it has replaced by a restore.
 type ClusterIds = (Option<u64>, Option<u64>);
 
 fn ids_of(client: &Client) -> ClusterIds {
     (client.cluster_id(), client.predecessor())
 }
 
+/// Returns a topology without nodes, which tells clients to send all requests to the gateway.
 fn topology_of((cluster_id, predecessor): ClusterIds) -> Arc<Topology> {
     Arc::new(Topology::new(pb::Topology {
         cluster_id: cluster_id.unwrap_or(0),
@@ -213,6 +220,7 @@ fn topology_of((cluster_id, predecessor): ClusterIds) -> Arc<Topology> {
     }))
 }
 
+/// Returns what the gateway tells the nodes about itself at intervals.
 fn announcement(config: &GatewayConfig) -> Announcement {
     let mut announcement = Announcement::default();
     if let Some((_, port)) = config
@@ -245,6 +253,7 @@ async fn follow(
     };
 
     loop {
+        // Again in each turn, since the client may have changed to another cluster.
         publish();
         // The next announcement makes up for a failed one.
         let _ = client

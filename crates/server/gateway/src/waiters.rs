@@ -1,4 +1,5 @@
-//! Limits the memory of the watches that wait in a gateway. Its protocols charge them to no budget.
+//! Limits the memory of the watches that wait in a gateway. A waiting watch takes nothing from the
+//! memory budget for requests, so it needs this limit of its own.
 
 use dynamokv_api::crdt::{Action, Crdt};
 use dynamokv_api::{ErrorKind, Failure, Operation, Reason, Request, Watch};
@@ -10,7 +11,7 @@ const KIB_MAX: usize = 1 << 20;
 /// Estimate of the futures and timers of one watch.
 const OVERHEAD_KIB: usize = 8;
 
-/// Clones are counted together.
+/// Counts the memory of the waiting watches, one permit for each KiB. Clones share the count.
 #[derive(Clone)]
 pub(crate) struct Waiters(Limit);
 
@@ -29,6 +30,8 @@ impl Waiters {
         let sort = request.sort.as_deref().unwrap_or_default();
         let kib = OVERHEAD_KIB + ((request.key.len() + sort.len() + bytes_of(watch)) >> 10);
 
+        // The size of the budget changes, so it is checked apart from the fixed limit. It is 0 if
+        // the process has no memory limit.
         let max = match Budget::of_process().usage().max {
             0 => KIB_MAX,
             bytes => KIB_MAX.min(bytes >> 10),

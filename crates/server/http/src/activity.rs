@@ -1,6 +1,8 @@
 //! Tracks the requests in progress on a connection, to decide when it may be closed.
 //!
-//! The *head* of a request is its request line and its headers.
+//! The *head* of a request is its request line and its headers. The connection's *slot* is its
+//! place among the server's open connections, and a *charge* is memory that it takes from the
+//! budget.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -66,6 +68,7 @@ impl Activity {
     /// Records that bytes were received. Fails if they belong to a long head that has no room.
     pub(crate) fn received(&self, bytes: usize) -> Result<(), Error> {
         let mut state = self.state.lock();
+        // These bytes are taken for the body of a request in progress.
         if state.requests > 0 {
             return Ok(());
         }

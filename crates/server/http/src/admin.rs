@@ -1,4 +1,5 @@
-//! The admin port: liveness, readiness and metrics.
+//! The routes for monitoring: liveness, readiness, the check before the next step of a rolling
+//! restart, and metrics. Nodes and gateways answer them by implementing `AdminTarget`.
 
 use std::fmt;
 
@@ -77,6 +78,7 @@ async fn rolloutz<W: AdminTarget>(State(target): State<W>) -> (StatusCode, Strin
 
 async fn readyz<W: AdminTarget>(State(target): State<W>, headers: HeaderMap) -> Response {
     // Any caller may ask, so the answer has only addresses that the caller knows.
+    // A caller may list addresses, to learn which of them are members.
     let members = headers.get(MEMBERS_HEADER).map(|asked| {
         let known = target.member_addresses();
         let is_member = |asked: &&str| known.iter().any(|known| is_same_address(asked, known));

@@ -1,4 +1,4 @@
-//! The routes for keys, and their OpenAPI description.
+//! Builds the router of the HTTP API for keys, and serves its OpenAPI description.
 
 use std::sync::Arc;
 
@@ -77,6 +77,8 @@ pub fn key_routes(store: Arc<dyn Store>, limits: Limits) -> Router {
         .route("/v1/keyspaces/{keyspace}/items/{*key}", items)
         .route("/v1/keyspaces/{keyspace}/crdts", post(crdt::json::serve))
         .merge(crdt::url::routes())
+        // A layer covers only the routes above it. So single keys may have conditions, and watches
+        // are outside of the limit of requests.
         .route_layer(middleware::from_fn(unsupported::refuse_conditions))
         .route("/v1/keyspaces/{keyspace}/keys/", key.clone())
         .route("/v1/keyspaces/{keyspace}/keys/{*key}", key)

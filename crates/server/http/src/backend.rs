@@ -1,4 +1,7 @@
-//! The store behind the routes, as one caller reaches it.
+//! `Backend`, the extractor by which each handler reaches the store: as the caller of its request,
+//! and within the memory budget of its connection.
+//!
+//! A *charge* is memory that a buffer takes from that budget, on the *account* of the connection.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -18,6 +21,7 @@ use crate::problem::{Failed, Outcome, Problem};
 pub(crate) struct Shared {
     store: Arc<dyn Store>,
     limits: Limits,
+    /// Hands out idempotency keys for the linearizable writes that have none.
     slots: Slots,
 }
 
@@ -38,6 +42,7 @@ pub(crate) struct Backend {
     /// That of the connection, if the process has a memory limit.
     account: Option<Account>,
     store: Arc<dyn Store>,
+    /// Refuses a write that may have waited while the process was paused.
     arrival: Freshness,
 }
 
@@ -65,6 +70,8 @@ impl Backend {
         };
 
         match self.send(request).await {
+            // The ticket is not given back: its next use would replace the outcome that the key
+            // remembers.
             Err(failure) if Outcome::of(&failure) == Outcome::Unknown => Err(Failed {
                 failure,
                 chosen_key: Some(String::from_utf8_lossy(&ticket.key()).into()),

@@ -1,4 +1,9 @@
-//! The bodies of requests and responses, which may be large.
+//! Reads the bodies of requests within the memory budget, and moves the encoding and decoding of
+//! large ones off the threads that serve requests.
+//!
+//! A *charge* is the memory that a buffer takes from the budget. It *awaits the client* while only
+//! the client can release it, and a connection that stalls then may be closed. A *lane* is a permit
+//! to run one heavy job on another thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,6 +81,7 @@ async fn make_room(
     charge: &mut Option<Charge>,
 ) -> Result<(), dynamokv_serve::Error> {
     if let Some(charge) = charge {
+        // The wait for memory is the server's, and must not count as a stall of the client.
         charge.set_awaits_client(false);
         charge.reserve(capacity).await?;
         charge.set_awaits_client(true);

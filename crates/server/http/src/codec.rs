@@ -1,4 +1,10 @@
-//! HTTP/1.1 as a protocol of the server.
+//! Serves HTTP/1.1 on one connection of a `dynamokv_serve::Server`: runs hyper, checks the cluster,
+//! host and caller of each request, and passes it to the routes.
+//!
+//! A connection that waits in a watch is *parked*: hyper is dropped to release its buffers. When
+//! the response is due, a new instance of hyper reads a *placeholder* request, and sends the
+//! response to that; see `watch::parking`. A write is *late* if it may have waited while the
+//! process was paused.
 
 use std::future::poll_fn;
 use std::io;
@@ -54,7 +60,7 @@ pub(crate) enum Front {
 impl Codec for Http {
     const WAITS_FOR_SLOT: bool = true;
 
-    /// Only the routes of a store are known to do so.
+    /// Only the routes of a store are known to refuse late writes.
     fn refuses_late_writes(&self) -> bool {
         self.store.is_some()
     }
@@ -144,6 +150,7 @@ impl Http {
             watch = parked => watch,
         };
 
+        // Hyper may have read ahead into the next request, which its successor must get.
         let parts = connection.into_parts();
         parts.io.into_inner().put_back(&parts.read_buf);
         Ok(Some(watch))
@@ -238,6 +245,8 @@ impl Http {
             Need::Identity
         };
         let text = |name| Some(request.headers().get(name)?.to_str().unwrap_or("?"));
+        // Only a port that does not require identities needs this protection from foreign web
+        // pages.
         if need != Need::Nothing
             && session.guard().clients != TlsMode::Required
             && let Some(Err(reason)) = hosts.map(|hosts| hosts.check(text(HOST), text(ORIGIN)))
@@ -305,7 +314,8 @@ async fn charged(answer: Response, account: &Account) -> Response {
             return Problem::from(failure).into_response();
         }
     };
-    // A value has a charge of its own, which ends with this copy. So does the spare room of JSON.
+    // The copy is charged in place of the original. Dropping that ends the charge of its value, and
+    // releases the spare capacity of a JSON buffer.
     let copy = Bytes::copy_from_slice(&bytes);
     Response::from_parts(head, Body::from(account.unsent(copy)))
 }

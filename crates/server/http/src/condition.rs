@@ -2,6 +2,9 @@
 //!
 //! A key has no modification date: clocks differ, and a date has whole seconds. So conditions on
 //! dates are ignored, except where that would let a write pass unchecked.
+//!
+//! Only linearizable keys have an etag, which is their version. The context of such a key names its
+//! version too, and so is a condition as well.
 
 use std::time::Duration;
 
@@ -118,10 +121,12 @@ impl Conditions {
 
         let began = Instant::now();
         let only = self.only_version();
+        // If several versions are allowed, the first attempt only learns the present one.
         let mut version = only.unwrap_or(NO_VERSION);
         let mut waited = Duration::ZERO;
         loop {
             let mut attempt = request.clone();
+            // This takes the time of the earlier attempts off the timeout.
             attempt.charge(waited)?;
             if let Operation::Mutation(mutation) = &mut attempt.operation {
                 // A key knows a write again by its idempotency key together with its version.
@@ -158,7 +163,8 @@ impl Conditions {
         }
     }
 
-    /// Returns whether they hold for a linearizable key; its version is 0 if it does not exist.
+    /// Returns whether the conditions hold for a linearizable key; its version is 0 if it does not
+    /// exist.
     fn allow(&self, version: u64) -> bool {
         let matches = |tags: &Tags| version > 0 && tags.match_key(Some(version));
         self.if_match.as_ref().is_none_or(matches)
@@ -166,7 +172,8 @@ impl Conditions {
             && self.seen.is_none_or(|seen| seen == version)
     }
 
-    /// Returns the version for which they hold, or `None` if there are several.
+    /// Returns the one version for which the conditions hold: `NO_VERSION` if they hold for none,
+    /// and `None` if for several.
     fn only_version(&self) -> Option<u64> {
         let named: &[u64] = match (&self.if_match, &self.if_none_match) {
             _ if self.seen.is_some() => self.seen.as_slice(),

@@ -1,4 +1,5 @@
-//! The causal context of a key in HTTP headers.
+//! Reads and writes the causal context of a key as base64, in HTTP headers and JSON fields. The
+//! context also marks how far a key with many values has been read in pages.
 
 use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;

@@ -1,4 +1,8 @@
-//! Cursors as text that needs no encoding in a URL.
+//! Encodes and decodes *cursors*: the opaque texts by which a client asks for the next page. They
+//! need no escaping in a URL.
+//!
+//! The cursor of a range is one byte for its direction, and then the sort key at which it
+//! continues.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -55,6 +59,7 @@ pub(crate) fn rest_of_range(
     };
     Ok(match reverse {
         false => (from.max(next), to),
+        // An empty `to` means that the range has no upper bound.
         true if to.is_empty() => (from, next),
         true => (from, to.min(next)),
     })

@@ -1,4 +1,5 @@
-//! Entity tags: that of a linearizable key is its version in quotes.
+//! Writes and parses entity tags. Only a linearizable key has one: its version in quotes. Version 0
+//! stands for a key that does not exist.
 
 use axum::http::header::ETAG;
 use axum::response::Response;

@@ -1,4 +1,4 @@
-//! Booleans in a query, as the libraries of all languages write them.
+//! Parses the booleans in a query, in each form that the HTTP libraries of common languages write.
 
 use serde::de::{Deserialize, Deserializer, Error, Unexpected};
 

@@ -1,4 +1,8 @@
-//! Reads and deletes ranges of items.
+//! The routes under `items/`, which read and delete a range of the items of one key, their
+//! *partition key*.
+//!
+//! Fields of the type `IgnoredAny` only make serde accept a parameter. Their values may be any
+//! bytes, so `path` reads them.
 
 use axum::Json;
 use axum::http::{HeaderMap, Uri};

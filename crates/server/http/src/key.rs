@@ -1,4 +1,7 @@
-//! Reads, writes and deletes a key.
+//! The routes under `keys/`, which read, write, renew and delete one key or item.
+//!
+//! Fields of the type `IgnoredAny` only make serde accept a parameter. Their values may be any
+//! bytes, so `path` reads them.
 
 use std::time::Duration;
 
@@ -106,6 +109,7 @@ pub(crate) async fn get_key(
 
     let notes = Notes::of(&reply);
     let response = match reply.values.len() {
+        // Only the JSON format has a field for a context that is too long for a header.
         _ if context::belongs_in_body(&headers, &reply.context) => {
             let mut response = siblings_response(&backend, &uri, Format::Json, reply).await?;
             response.headers_mut().remove(context::CONTEXT_HEADER);
@@ -325,6 +329,7 @@ impl WriteOptions {
     }
 }
 
+/// Returns the response for a key with one value, which is the body.
 fn one(value: Value, context: &[u8]) -> Response {
     let mut headers = HeaderMap::new();
     siblings::describe(&mut headers, content_type(&value));
@@ -337,7 +342,7 @@ fn one(value: Value, context: &[u8]) -> Response {
     response
 }
 
-/// Keeps the headers that a cache updates.
+/// Turns a response into 304, with the headers that a cache updates.
 fn not_modified(response: Response) -> Response {
     let mut headers = response.into_parts().0.headers;
     headers.remove(CONTENT_TYPE);

@@ -1,4 +1,5 @@
-//! Lists keys and partition keys.
+//! The routes that list, page by page, the keys of a keyspace, or its *partition keys*: the keys
+//! that have items.
 
 use axum::Json;
 use axum::http::Uri;
@@ -83,6 +84,7 @@ async fn page(
     let path = KeyPath {
         keyspace: keyspace(uri)?,
         key: match options.prefix {
+            // Read again from the URI, since a prefix need not be UTF-8.
             Some(_) => path::query_bytes(uri, "prefix"),
             None => Bytes::new(),
         },

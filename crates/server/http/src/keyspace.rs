@@ -1,4 +1,5 @@
-//! Creates a keyspace.
+//! The route `PUT /v1/keyspaces/{keyspace}`, which creates a keyspace with the settings in its
+//! body.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A list in JSON whose length is limited.
+//! Deserializes a JSON list with a limit on its length, so that a long one cannot fill the memory.
 
 use std::fmt;
 
@@ -6,7 +6,8 @@ use dynamokv_api::{Failure, Reason};
 use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// Entries beyond `MAX` are only counted: each takes far more memory than its JSON.
+/// A list of at most `MAX` entries. Further ones are only counted, since each takes far more memory
+/// than its JSON.
 pub(crate) struct Listed<T, const MAX: usize> {
     first: Vec<T>,
     count: usize,

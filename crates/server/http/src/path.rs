@@ -1,4 +1,5 @@
-//! The keyspace and the key in a path.
+//! Reads the keyspace, the key and other byte strings from the path and the query of a URL, and
+//! percent-encodes keys for responses. Keys may be any bytes, which axum's extractors do not allow.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
-//! Increments a linearizable key, or settles a write to it.
+//! The route `POST .../keys/{key}`, which increments a linearizable key, or settles a write to it.
+//!
+//! To *settle* a write with an unknown outcome is to get its result, or the promise that it will
+//! never be applied. The idempotency key names that write.
 
 use std::time::Duration;
 
@@ -59,8 +62,8 @@ pub(crate) async fn post_key(
         let detail = "body: must be empty in a POST to a key; use PUT to write a value";
         return Err(Problem::bad_request(detail));
     }
-    // A browser sends a form to any host, with the certificate of its user. Before a request with
-    // this header it asks first.
+    // This prevents cross-site request forgery. A browser sends a form to any host, with the
+    // certificate of its user, but a request with this header only after a CORS preflight.
     if headers.contains_key(ORIGIN) && mutation.attempt.idempotency_key.is_empty() {
         let detail = "idempotency-key: missing; a browser must send one";
         return Err(Problem::bad_request(detail));

@@ -1,4 +1,5 @@
-//! The header `prefer`, for wishes that a node of an earlier release may ignore.
+//! Reads the header `prefer` (RFC 7240). It carries the options that a node of an earlier release
+//! may ignore, whereas that node would refuse an unknown query parameter.
 
 use axum::http::HeaderMap;
 

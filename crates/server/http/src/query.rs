@@ -1,4 +1,4 @@
-//! The options in the query of a request.
+//! Parses the options in the query of a request, and defines `mode`, which most routes take.
 
 use axum::extract::Query;
 use axum::http::Uri;

@@ -1,4 +1,6 @@
-//! Requests that hyper cannot parse. It answers them with a bare status; this adds the description.
+//! Adds a problem description (RFC 9457) to the response for a request that hyper cannot parse.
+//! Hyper answers such a request itself with a bare status, so `stream` passes the bytes that it
+//! writes here.
 
 use axum::http::StatusCode;
 use bytes::Bytes;

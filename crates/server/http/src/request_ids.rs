@@ -1,4 +1,4 @@
-//! Request ids for HTTP requests, as for gRPC calls.
+//! The middleware that gives each HTTP request an id, which its log lines and its response carry.
 
 use axum::extract::{Request, State};
 use axum::http::HeaderValue;
@@ -14,6 +14,7 @@ pub(crate) async fn attach(
     next: Next,
 ) -> Response {
     let id = request_id(request.headers()).unwrap_or_else(|| ids.draw());
+    // An error span is enabled at every log level, so that a warning has its request id too.
     let span = tracing::error_span!("request", %id);
     let path = request.uri().path();
     tracing::debug!(parent: &span, method = %request.method(), path, "taken");

@@ -32,8 +32,8 @@ pub(crate) fn identify(
     Ok(mutation)
 }
 
-/// Returns the attempt of a write whose result no key remembers, such as one to a set or map. Its
-/// age only tells that it is a retry.
+/// Returns the attempt of a write whose result is not remembered for retries, such as one to a set
+/// or map. `age_ms` then only tells that it is a retry.
 pub(crate) fn attempt(
     idempotency_key: Bytes,
     repeated: bool,

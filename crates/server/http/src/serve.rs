@@ -1,4 +1,6 @@
-//! A port that serves HTTP.
+//! Starts and stops an HTTP server on one port. Each `start_` function adds options to the one
+//! before. A *pause* is a time in which the process did not run, so that requests may have become
+//! stale.
 
 use std::io;
 use std::sync::Arc;

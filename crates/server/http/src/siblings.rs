@@ -1,4 +1,5 @@
-//! Several values in one response body.
+//! Writes the response 300 for a key with several concurrent values, as `multipart/mixed` or as
+//! JSON.
 
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};

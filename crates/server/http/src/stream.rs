@@ -1,5 +1,6 @@
-//! The byte stream of a connection. Notes when a request begins, and adds a description to
-//! errors that hyper returns itself.
+//! Wraps the byte stream between a socket and hyper. It tells `Activity` when bytes arrive and are
+//! flushed, and adds a description to the errors that hyper answers itself (see `refusal`). Bytes
+//! can be put back, for a connection that resumes after a watch (see `watch::parking`).
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -115,6 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
             && self.activity.awaits_head()
         {
             self.refusal = Some(refusal);
+            // Hyper takes its bytes for written. The next flush sends the replacement.
             return Poll::Ready(Ok(bare.len()));
         }
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)

@@ -1,4 +1,4 @@
-//! Requests that are answered before their end.
+//! Reads the rest of a request's body after its handler has answered without it.
 //!
 //! Many clients read no response before they have sent the whole request. If the connection is
 //! closed earlier, they never see the error. So the rest of the body is read and discarded.

@@ -51,7 +51,8 @@ fn check_conditions(method: &Method, headers: &HeaderMap) -> Result<(), Problem>
     Ok(())
 }
 
-/// Makes both checks for a watch. A middleware would keep its memory for as long as that waits.
+/// An extractor that checks the coding and the conditions of a watch. A middleware would keep its
+/// memory for as long as the watch waits.
 pub(crate) struct Supported;
 
 impl<S: Sync> FromRequestParts<S> for Supported {

@@ -1,4 +1,8 @@
-//! Reads and writes many keys in one request.
+//! The route `POST .../batch`, which reads and writes many keys in one request. `operation` parses
+//! the body, this file runs the operations, and `outcome` writes the response.
+//!
+//! A *charge* is memory that a buffer takes from the budget of the process, if that has a memory
+//! limit.
 
 pub(crate) mod operation;
 pub(crate) mod outcome;
@@ -84,6 +88,7 @@ pub(crate) async fn read_json(
     let body = body::read(body, uri, what, bytes_max.max(BODY_BYTES_MIN), charge).await?;
 
     if let Some(charge) = charge {
+        // Each operation is an object, so the braces bound their number before any is parsed.
         let objects = body.iter().filter(|byte| **byte == b'{');
         let decoded = objects.take(OPERATIONS_MAX).count() * Charge::OPERATION_BYTES;
         charge
@@ -94,7 +99,9 @@ pub(crate) async fn read_json(
     Ok(body)
 }
 
-/// A browser sends a form to any host, with the certificate of its user. For JSON it asks first.
+/// Refuses a request of a browser unless it is JSON, against cross-site request forgery. A browser
+/// sends a form to any host, with the certificate of its user, but JSON only after a CORS
+/// preflight.
 pub(crate) fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
     let media_type = headers.get(CONTENT_TYPE);
     let is_json = media_type.is_some_and(|media| media.as_bytes().starts_with(b"application/json"));
@@ -177,6 +184,7 @@ impl Run {
             let reason = Reason::TooLate;
             return Err(request.unsent(Failure::new(kind, reason, message)).into());
         }
+        // This takes the wait off the timeout, and fails if none is left.
         request.charge(waited)?;
 
         if let api::Operation::Mutation(mutation) = &mut request.operation {
@@ -184,6 +192,7 @@ impl Run {
             let written = operation.conditions.write(&self.backend, request).await?;
             return Ok(written.into());
         }
+        // That is a `delete_all`. All that remains after it is a get.
         if let Some(deadline_ms) = request.operation.deadline_of_removal() {
             *deadline_ms = self.deadline_ms;
             return Ok(self.backend.send::<Deleted>(request).await?.into());
@@ -193,6 +202,7 @@ impl Run {
         let bytes_max = READ_BYTES_MAX.min(affordable);
         check_room(self.bytes_read.load(Relaxed), bytes_max)?;
         let mut reply: Values = self.backend.send(request).await?;
+        // Reads of other keys may have filled the response meanwhile.
         check_room(self.bytes_read.load(Relaxed), bytes_max)?;
 
         let mut bytes = 0;

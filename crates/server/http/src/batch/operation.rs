@@ -1,4 +1,8 @@
-//! The body of a batch: its operations.
+//! Parses the JSON body of a batch into requests for the store.
+//!
+//! To *touch* a key is to renew its TTL. To *settle* a write with an unknown outcome is to get its
+//! result, or the promise that it will never be applied. The doc comments of the JSON types become
+//! the descriptions in `openapi.json`.
 
 use std::time::Duration;
 
@@ -177,6 +181,7 @@ impl Fields {
         let conditions =
             Conditions::parse(self.if_match.as_deref(), self.if_none_match.as_deref())?
                 .with_context(&context, &path);
+        // Other writes replace no values, so a context can serve them only as a condition.
         let replaces = matches!(self.op, Op::Put | Op::Delete);
         if !replaces && !context.is_empty() && conditions.is_empty() {
             let message = "context: not allowed with this `op`, unless the key is linearizable";

@@ -1,4 +1,7 @@
-//! The response to a batch: the outcome of each operation.
+//! The JSON response to a batch: the outcome of each operation.
+//!
+//! To *settle* a write with an unknown outcome is to get its result, or the promise that it will
+//! never be applied. The doc comments of the JSON types become the descriptions in `openapi.json`.
 
 use axum::http::StatusCode;
 use base64::Engine;
@@ -103,6 +106,7 @@ impl Outcome {
 
     pub(crate) fn read(reply: Values, is_page: bool) -> Self {
         let status = match reply.values.len() {
+            // A page has only some of the values of its key, however few it has.
             _ if is_page || reply.more => StatusCode::MULTIPLE_CHOICES,
             0 => StatusCode::NOT_FOUND,
             1 => StatusCode::OK,

@@ -1,4 +1,5 @@
-//! Requests for counters, sets and maps that are spelled as JSON, which has room for any names.
+//! The route `POST .../crdts`: a request for a counter, set or map as a JSON body, which has room
+//! for names that are too long for a URL. It is parsed into the `Call` that the parent module runs.
 
 use axum::Json;
 use axum::body::Body;

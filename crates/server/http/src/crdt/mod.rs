@@ -1,5 +1,5 @@
-//! Counters, sets and maps. A request is spelled as a [`url`], or as [`json`] if it is too long for
-//! one. Both become a [`Call`], and have the same [`result`].
+//! Runs the HTTP requests for counters, sets and maps. A request comes as a [`url`], or as [`json`]
+//! if it is too long for one. Both become a [`Call`], and have the same [`result`].
 
 pub(crate) mod json;
 pub(crate) mod result;
@@ -97,6 +97,7 @@ impl Call {
         let mut request = self.path.request(crdt, quorum, options.timeout_ms);
         request.mode = options.mode.into();
         retry::limit_removal(&mut request, headers)?;
+        // The time for the body counts towards the timeout.
         request.charge(received.elapsed())?;
         let found: Elements = backend.send(request).await?;
 
@@ -136,9 +137,11 @@ impl Call {
 
     fn take_action(&mut self) -> Result<Action, Problem> {
         let next = cursor::next_name(self.cursor.as_deref().unwrap_or_default())?;
+        // A cursor never widens the range.
         let from = self.from.take().unwrap_or_default().max(next);
 
         let mut names = Vec::from_iter(self.entries.iter().map(|entry| entry.name.clone()));
+        // A counter is the one element with the empty name.
         if self.kind == Some(Kind::Counter) && names.is_empty() {
             names.push(Bytes::new());
         }

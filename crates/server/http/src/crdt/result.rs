@@ -1,4 +1,5 @@
-//! The response to a request for a counter, set or map.
+//! The JSON response to a request for a counter, set or map. The doc comments of its types become
+//! the descriptions in `openapi.json`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;

@@ -1,4 +1,5 @@
-//! Requests for counters, sets and maps that are spelled as a method and a URL.
+//! The routes for counters, sets and maps whose request is an HTTP method and a URL. Each is parsed
+//! into the `Call` that the parent module runs.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ use crate::problem::Problem;
 use crate::query::query;
 use crate::{batch, body, post};
 
-/// A method of one type, and its parameters beside those of [`COMMON`].
+/// An HTTP method for one type of CRDT, and its parameters beside those of [`COMMON`]. The route
+/// without a type asks which types a key has.
 struct Route(Option<Kind>, MethodFilter, &'static [&'static str]);
 
 const COMMON: &[&str] = &["key", "mode", "timeout_ms"];

@@ -1,4 +1,5 @@
-//! Watches that are spelled as JSON, which has room for any key and token.
+//! The route `POST .../watch`: a watch as a JSON body, which has room for keys and tokens that are
+//! too long for a URL. It is parsed into the `Call` that the parent module runs.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Uri};
@@ -73,6 +74,8 @@ pub(crate) async fn serve(
     // The headers would keep the buffer of the connection while the watch waits.
     drop(headers);
 
+    // While its body is read, a watch counts as a request in progress, and takes memory of the
+    // budget.
     let in_progress = admission.admit(1).map_err(Failure::from)?;
     let mut charge = backend.charge(Purpose::Request);
     let body = batch::read_json(&backend, &uri, body, "a request", &mut charge).await?;

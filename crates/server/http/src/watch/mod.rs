@@ -1,5 +1,5 @@
-//! Reads that wait for a change, as long polls. A request is spelled as a [`url`], or as [`json`] if
-//! it is too long for one. Both become a [`Call`], and have the same [`result`].
+//! Runs watches over HTTP, as long polls. A request comes as a [`url`], or as [`json`] if it is too
+//! long for one. Both become a [`Call`], and have the same [`result`].
 
 pub(crate) mod json;
 pub(crate) mod parking;
@@ -64,7 +64,8 @@ struct Options {
 
 const OPTIONS: &[&str] = &["r", "mode", "timeout_ms"];
 
-/// Whether the caller waits in turn. It is a preference, since 0.1.1 refuses an unknown field.
+/// Whether the caller waits to take the key, as for a lock, so that such watches are woken one
+/// after the other. It comes in the header `prefer`, since release 0.1.1 refuses an unknown field.
 pub(crate) struct InTurn(bool);
 
 impl<S: Sync> FromRequestParts<S> for InTurn {
@@ -155,6 +156,7 @@ impl Call {
                 range.limit = limit;
                 return range.into();
             }
+            // A counter is the one element with the empty name.
             (WatchType::Counter, _) => Action::Get(vec![Bytes::new()]),
             (WatchType::Set | WatchType::Map, Some(names)) => Action::Get(names),
             (WatchType::Set | WatchType::Map, None) => Action::List { from, limit },

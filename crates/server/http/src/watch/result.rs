@@ -1,4 +1,5 @@
-//! The response to a watch.
+//! The JSON response to a watch: the new state if there was a change, and the token for the next
+//! watch.
 
 use dynamokv_api::{Failure, Response, Watched};
 use serde::Serialize;

@@ -1,4 +1,5 @@
-//! Watches that are spelled as a URL.
+//! The route `GET .../watch/{key}`: a watch whose options are in the query. It is parsed into the
+//! `Call` that the parent module runs.
 
 use axum::http::Uri;
 use axum::response::Response;

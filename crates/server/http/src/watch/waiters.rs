@@ -1,4 +1,5 @@
-//! The connections of a port that wait in a watch.
+//! Limits how many connections of a port may wait in a watch, in all and for each keyspace, so that
+//! other requests still find a connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +42,7 @@ impl Waiters {
         let share = max - max / OTHER_KEYSPACES_SHARE;
 
         let mut by_keyspace = self.by_keyspace.lock();
+        // Callers choose the names, so those without watches must not pile up.
         if !by_keyspace.contains_key(&keyspace) {
             by_keyspace.retain(|_, limit| limit.usage().in_use > 0);
         }
@@ -69,7 +71,8 @@ impl Waiters {
     }
 }
 
-/// Closes the connection, or callers that retry would occupy the reserved ones.
+/// Returns the response to a watch beyond the limit. It closes the connection, or callers that
+/// retry would occupy the reserved ones.
 fn refusal(mut failure: Failure) -> Response {
     failure.reason = Reason::TooManyWatches;
     ([(CONNECTION, "close")], Problem::from(failure)).into_response()
