@@ -1,8 +1,8 @@
-//! Ends a TLS connection when its certificate stops being valid.
+//! Ends a TLS connection when the certificate of its caller expires or is denied.
 //!
-//! The session is first told to finish its requests, and the task of the connection is aborted when
-//! the certificate has ended. A session has only one signal to finish, so the watch also passes on
-//! the stop of the server.
+//! Shortly before a certificate of either side expires, the session is told to finish its requests.
+//! When that of the caller has ended, the task of the connection is aborted. A session has only one
+//! signal to finish, so the watch also passes on the stop of the server.
 
 use std::future::pending;
 use std::pin::Pin;

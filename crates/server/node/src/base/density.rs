@@ -1,4 +1,6 @@
-//! Estimates the size of partitions from samples of this node's store.
+//! Estimates the keys and bytes of partitions from samples of this node's store, without reading
+//! all of it. A *token* is the hash that places a key on the ring, and a *register* is a
+//! linearizable key.
 
 use std::ops::ControlFlow;
 
@@ -45,6 +47,8 @@ impl Density {
                 first: range.first,
                 last: Token(last.0.min(range.last.0)),
             };
+            // The sample of registers may end earlier still, and both kinds must cover the same
+            // tokens.
             looked.last = density.add_registers(store, looked)?;
 
             let found = store.range_statistics(looked)?;
@@ -87,6 +91,8 @@ impl Density {
         self.scaled(self.keys, copies, partitions)
     }
 
+    /// Scales an amount that the samples have `found` to `copies` partitions, of a ring that has
+    /// `partitions`.
     fn scaled(&self, found: u64, copies: usize, partitions: u32) -> u64 {
         if self.tokens == 0.0 {
             return 0;

@@ -1,5 +1,5 @@
-//! The cluster settings, as far as nodes gossip them. The catalog decides them; membership changes
-//! only follow them.
+//! Reads and writes the copy of the cluster settings that each node gossips. The catalog decides
+//! the settings, but gossip plans the membership changes, and takes its rules from this copy.
 
 use dynamokv_api::ClusterSettings;
 use dynamokv_gossip::{Gossip, RingRules};

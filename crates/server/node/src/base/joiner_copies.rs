@@ -1,10 +1,13 @@
-//! The age of the copies that a node has taken for a join that was then aborted.
+//! Decides whether a node may still hand over the copies that it took for a join that was then
+//! aborted.
 //!
 //! Tombstones do not wait for such a node. They stay for the grace time after the abort, so until
 //! then it can hand its copies over. Later, these could bring deleted keys back. The node then
 //! deletes them unsent, which loses nothing: the old ring had every acknowledged write.
 //!
 //! A node that has [rejoined](crate::rejoin) may have the only copy of a write. It stops instead.
+//!
+//! `planted::is` enables a deliberate bug in tests, and is false otherwise.
 
 use dynamokv_coordinator::View;
 use dynamokv_ring::TokenRange;
@@ -20,6 +23,8 @@ pub(crate) fn note_start(base: &Base, is_in_change: bool) -> Result<(), Error> {
         at_ms: base.clock.machine_ms(),
         had_records: has_records(base)?,
     };
+    // While the node has no records, the time moves on. Once it has some, the saved time stays,
+    // since it must precede the oldest copy.
     if !start.had_records || is_in_change && saved_state::load_join_start(&base.store)?.is_none() {
         saved_state::save_join_start(&base.store, start)?;
     }

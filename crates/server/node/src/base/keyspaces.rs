@@ -44,8 +44,10 @@ pub(crate) struct Table {
     pub(crate) is_known: bool,
     /// Whether keyspaces that were not created are refused.
     pub(crate) requires_creation: bool,
-    /// Whether the cluster has adopted the keyspaces of earlier releases, or has never had any.
+    /// Whether the cluster has created the keyspaces that earlier releases used without creating
+    /// them, or has never had any. See `cluster::migration::keyspaces`.
     pub(crate) is_adopted: bool,
+    /// This and the flags below summarize `by_name`, so that requests need not search it.
     has_linearizable: bool,
     serves_linearizable: bool,
     has_pending: bool,
@@ -168,6 +170,8 @@ impl Keyspaces {
         self.table.load().serves_linearizable
     }
 
+    /// Returns whether a keyspace is *pending*: it refuses requests until the members have checked
+    /// that it is empty.
     pub(crate) fn has_pending(&self) -> bool {
         self.table.load().has_pending
     }
@@ -192,6 +196,7 @@ impl Keyspaces {
             .and_then(|defined| defined.settings)
             .filter(|_| table.is_known)
         else {
+            // The name was not created, or this node does not know the keyspaces yet.
             let name = named.as_str();
             let exists =
                 name == DEFAULT_KEYSPACE || !is_plain_write && database_number(name).is_some();
@@ -337,6 +342,7 @@ pub(crate) fn resolve(settings: &KeyspaceSettings, state: State) -> State {
 /// Where the last writer wins, its tombstone then hides no value that these did not hide.
 pub(crate) fn in_place(state: &State, context: &CausalContext) -> WriteOptions {
     let mut write_options = WriteOptions::default();
+    // Only writes under last-writer-wins have a cut: the time before which they remove all values.
     if state.context().cut().is_some() {
         let gone = state.values().filter(|(dot, _)| context.covers(dot));
         write_options.time = gone.map(|(_, value)| value.time).max();

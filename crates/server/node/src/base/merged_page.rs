@@ -10,7 +10,7 @@
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
-/// What the nodes have of each key, as far as all of them have read. The default ascends.
+/// What the nodes have of each key, as far as all of them have read. By default, keys ascend.
 pub(crate) struct MergedPage<K, V> {
     entries: BTreeMap<K, V>,
     end: Option<K>,

@@ -23,6 +23,8 @@ pub(crate) async fn walk(
         base.store.snapshot().walk(range, |record| {
             let first = record.key.token();
             read += 1;
+            // The next step begins at a token, so one that has not passed its first token would
+            // repeat for ever.
             if read > STEP_RECORDS && first > range.first {
                 rest = Some(TokenRange { first, ..range });
                 return ControlFlow::Break(());

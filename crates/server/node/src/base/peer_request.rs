@@ -29,7 +29,8 @@ pub(crate) trait PeerRequest: Message + Default {
         self.ask_with(base, to, base.cluster.fence(), timeout).await
     }
 
-    /// As [`ask`](Self::ask), with the fence of the view by which the node was chosen.
+    /// As [`ask`](Self::ask), with the fence of the view by which the node was chosen. A fence
+    /// tells the receiver which ring the sender knows.
     async fn ask_with(
         self,
         base: &Base,

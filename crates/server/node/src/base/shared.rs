@@ -1,4 +1,9 @@
-//! What nearly every part of a node uses. Anything else is handed to the parts that need it.
+//! `Base`, the services that nearly every part of a node uses, and the quorums that follow from
+//! them. Anything else is handed to the parts that need it.
+//!
+//! The *view* is this node's picture of the cluster: the current ring, the next one during a
+//! membership change, and the live nodes. A *register* is a linearizable key. `planted::is` enables
+//! a deliberate bug in tests, and is false otherwise.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -25,6 +30,7 @@ pub(crate) struct Base {
     pub(crate) me: NodeId,
     pub(crate) config: NodeConfig,
     pub(crate) store: Arc<ObjectStore>,
+    /// Has the current view, and the handle of gossip.
     pub(crate) cluster: Arc<ViewPublisher>,
     pub(crate) keyspaces: Arc<Keyspaces>,
     pub(crate) clock: Clock,
@@ -131,6 +137,8 @@ impl Base {
         let has_local_writes = has_several_zones(ring)
             && table.by_name.values().any(|it| it.has_local_writes)
             && !planted::is("local-quorum-overlooked");
+        // A quorum within one zone may be smaller than any that the settings name, and so may that
+        // of a keyspace which this node does not know yet.
         if has_local_writes || !table.is_known {
             return of_nodes.min(TWO);
         }

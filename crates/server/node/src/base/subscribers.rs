@@ -1,4 +1,6 @@
-//! The nodes that wait for changes of this replica's keys, by ring token. Nothing is stored.
+//! The replica's side of watches: which nodes wait for changes of its keys. A node *subscribes* to
+//! the ring tokens of the keys that it watches, and gets a *wake-up* when a record there changes.
+//! Nothing is stored on disk.
 //!
 //! All subscriptions of a node share one lease, which each of its messages renews. The answer has
 //! the number of that lease. Another number than before tells the node that its subscriptions were
@@ -6,6 +8,8 @@
 //!
 //! Invariant: while a lease lasts, each change of a subscribed token is followed by an acknowledged
 //! wake-up.
+//!
+//! `planted::is` enables a deliberate bug in tests, and is false otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -86,7 +90,8 @@ impl Subscribers {
         self.work.notify_one();
     }
 
-    /// Applies a message, and returns the number of its lease: `unused`, if that begins now.
+    /// Applies a message, and returns the number of its lease. A lease that begins now gets the
+    /// number `unused`.
     pub(crate) fn subscribe(&self, message: Subscribe, unused: u64, now: Instant) -> u64 {
         let from = NodeId(message.from);
         let mut leases = self.leases.lock();

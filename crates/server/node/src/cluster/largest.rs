@@ -1,6 +1,6 @@
-//! The largest keys of this node. Writes keep the list current, and a
-//! [`scan`](crate::services::activity) finds the keys that were written before the start, or that
-//! smaller ones have hidden.
+//! Keeps a list of the largest keys of this node, for operators. Writes keep the list current, and
+//! a [`scan`](crate::services::activity) finds the keys that were written before the start, or that
+//! belong in the list since others have shrunk.
 
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,6 +32,7 @@ impl Largest {
     /// Notes that a key has `bytes` now, and had `before`.
     pub(crate) fn note(&self, key: &ObjectKey, before: i64, bytes: i64) {
         let floor = self.floor.load(Relaxed);
+        // Such a key was not in the list, and does not enter it.
         if before < floor && bytes <= floor {
             return;
         }

@@ -1,6 +1,11 @@
-//! State of the cluster that a node saves across restarts, in the store's family `meta`.
+//! Loads and saves what a node must know of its cluster after a restart, as entries of the store's
+//! family `meta`. What a node tells other nodes is durable here first.
 //!
-//! What a node tells other nodes is durable here first.
+//! A *stage mark* says how far this node is in a membership change. *Votes* are what it has
+//! promised or accepted in Paxos, for the catalog and for *registers* (linearizable keys). A node
+//! that may have lost votes is a *learner* until it has caught up. A data directory is *stale* if
+//! it is too old to be used, such as an earlier copy. Functions named `stage...` only add to a
+//! batch of writes.
 
 #[cfg(test)]
 mod golden;
@@ -22,8 +27,9 @@ pub(crate) use self::request::{
 };
 use crate::Error;
 
-/// [`RingState`], encoded by `rpc`.
+/// The encoded [`RingState`].
 const RING_STATE: &str = "cluster/facts";
+/// Exists if this node has created its cluster.
 const FOUNDER: &str = "cluster/founder";
 /// Exists while this node has all that it has promised or accepted for the catalog.
 pub(crate) const CATALOG_VOTER: &str = "catalog/voter";
@@ -31,7 +37,7 @@ pub(crate) const CATALOG_VOTER: &str = "catalog/voter";
 const MARK: &str = "cluster/change";
 /// The removals that this node confirmed, as gossiped.
 const REMOVALS: &str = "cluster/remove";
-/// The number of replicas that comes with some of them, as gossiped.
+/// The number of replicas that comes with some of those removals, as gossiped.
 const JOINT_REMOVAL: &str = "cluster/joint-removal";
 /// Not empty once this node was a member.
 const MEMBER: &str = "cluster/member";
@@ -175,8 +181,9 @@ impl LivenessRecord {
         pair(self.at_ms, self.heartbeats)
     }
 
-    /// Early versions save no heartbeats. Those that do not save `newest` leave the value of an
-    /// earlier record.
+    /// Decodes the entries `ALIVE` and `CONFIRMED_NEWEST`. Early releases save no heartbeats. Those
+    /// that do not save `newest` leave the value of an earlier record, which its first number
+    /// reveals.
     fn decode(bytes: &[u8], newest: &[u8]) -> Option<Self> {
         let (at_ms, heartbeats) = bytes.split_first_chunk()?;
         let at_ms = u64::from_be_bytes(*at_ms);
@@ -351,6 +358,7 @@ pub(crate) fn save_full_refill(store: &ObjectStore) -> Result<(), Error> {
 /// Votes are always synced, so the node keeps them.
 pub(crate) fn save_refill_of_latest(store: &ObjectStore) -> Result<(), Error> {
     let in_doubt = store.meta_get(REFILL)?.unwrap_or_default();
+    // An unfinished refill keeps its kind, since it may be for more than the latest writes.
     if in_doubt.is_empty() {
         store.meta_put(REFILL_LATEST_ONLY, "yes")?;
     }
@@ -410,6 +418,7 @@ pub(crate) fn save_restored_cluster(
 /// Saves that this node was removed from the cluster, at `since_ms` at the earliest, in
 /// milliseconds since the Unix epoch.
 pub(crate) fn save_removed(store: &ObjectStore, since_ms: u64) -> Result<(), Error> {
+    // The first time stays.
     if load_removed(store)?.is_some() {
         return Ok(());
     }
@@ -447,6 +456,7 @@ pub(crate) fn is_removed_in(engine: &dyn Engine) -> Result<bool, Error> {
 
 /// Returns whether this node has the data of one that was removed.
 pub(crate) fn has_rejoined(store: &ObjectStore) -> Result<bool, Error> {
+    // `save_rejoining` empties the entry, but does not delete it.
     Ok(store.meta_get(REMOVED)?.is_some())
 }
 

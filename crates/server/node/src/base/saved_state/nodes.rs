@@ -1,5 +1,9 @@
-//! The other nodes as they were last known. With them a cluster recovers from a restart of all
-//! nodes at once.
+//! Saves the other nodes as they were last known. With them a cluster recovers from a restart of
+//! all nodes at once.
+//!
+//! The fields are spread over three entries, so that earlier releases can still read those that
+//! they know. A *generation* counts the starts of a node, and *process* is a random number of one
+//! start.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +25,8 @@ pub(super) fn stage_nodes(batch: &mut Batch, nodes: &BTreeMap<NodeId, KnownNode>
     ObjectStore::stage_meta(batch, PROCESSES, processes);
 }
 
-/// Encodes one node a line: id and address, in the format of preview 1; all else but the
-/// process; and the process.
+/// Encodes the three entries, each with one node a line: id and address, in the format of the first
+/// preview release; all else but the process; and the process.
 fn texts(nodes: &BTreeMap<NodeId, KnownNode>) -> [String; 3] {
     let nodes = || nodes.values().take(NODES_MAX);
     let address = |node: &KnownNode| format!("{} {}", node.id, node.address);
@@ -39,7 +43,7 @@ fn texts(nodes: &BTreeMap<NodeId, KnownNode>) -> [String; 3] {
     ]
 }
 
-/// Decodes the texts. Nodes saved by preview 1 have an address only.
+/// Decodes the entries. Nodes saved by the first preview release have an address only.
 pub(super) fn nodes_from_text(
     addresses: &str,
     rest: &str,

@@ -1,4 +1,8 @@
-//! What this node requests of the next membership change: to join, to leave, or another place.
+//! Saves what this node requests of the next membership change: to join, to leave, or another
+//! *place*, which is its weight and zone.
+//!
+//! A place is *ordered* if an operator's command has set it, and *configured* if it comes from the
+//! node's settings. A *withdrawal* is an operator's cancellation of the request.
 
 use std::num::NonZeroU32;
 
@@ -77,7 +81,8 @@ pub(crate) fn load_ordered_place(store: &ObjectStore) -> Result<Option<OrderedPl
         Some(WeightAndZone { weight, zone })
     };
 
-    // A zone from an earlier release can have line breaks, and is then mostly in both places.
+    // A zone from an earlier release can have line breaks. So each break is tried as the separator,
+    // and a reading with the same zone in both halves is preferred.
     let readings = text.match_indices('\n').filter_map(|(at, _)| {
         Some(OrderedPlace {
             place: place(&text[..at])?,

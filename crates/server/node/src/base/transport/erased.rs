@@ -1,4 +1,4 @@
-//! Any [`Transport`] as one type.
+//! Erases the type of a [`Transport`], the trait by which a node calls the others.
 //!
 //! Code that is generic over its transport is compiled into each program that uses it. With this
 //! type the node is compiled once, at the cost of an allocation for each call or list of calls.

@@ -1,4 +1,7 @@
-//! The circuit breakers of this node, which its requests share.
+//! The circuit breakers of this node, one for each peer, which its requests share.
+//!
+//! Requests avoid a peer that has failed or is suspected, until a *probe* finds it healthy. The
+//! breakers only ask for probes, and `cluster::probes` sends them.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;

@@ -2,8 +2,12 @@
 //! nodes behind: the sender of a request, or this one.
 //!
 //! Each request between nodes carries a [`Fence`], which tells how far its sender is with
-//! membership changes. A replica serves senders that are one [`Stage`] behind it, until it *seals*
-//! its stage. From then on it refuses them.
+//! membership changes. A change has numbered stages, and a *mark* names a change and a stage in it.
+//! From the stage `Double` on, a node writes to both the current and the next ring. Its *lag*
+//! counts which of two steps it has yet to take: writing to the next ring, and reading from it.
+//!
+//! A replica serves senders that are one [`Stage`] behind it, until it *seals* its stage. From then
+//! on it refuses them. A *vote* is a promise or an acceptance in Paxos.
 //!
 //! Invariant: once a new owner has copied from this node, this node acknowledges no write or vote
 //! that goes to the old ring alone.
@@ -57,6 +61,7 @@ impl ViewPublisher {
     /// have lost a partition and gained it again, so that its copy is incomplete.
     #[inline]
     pub(crate) fn check_not_behind(&self, theirs: &Fence) -> Result<(), ReplicaError> {
+        // The sender is so many changes beyond this node's current ring. One is the next ring.
         let is_behind = match theirs.change().saturating_sub(self.fence().number) {
             0 | 1 => false,
             // A node that has only announced that ring does not use it yet.

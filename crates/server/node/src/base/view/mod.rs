@@ -1,5 +1,12 @@
 //! Builds the [`View`] by which this node routes requests: the rings, and which nodes are live. It
 //! follows gossip and this node's stage in the open membership change.
+//!
+//! During a membership change there are two rings, the current and the next one. A *mark* names the
+//! stage that this node has reached in the change. The *fence* of a view tells other nodes how far
+//! this one is; `fences` explains it, with lags and seals. The *phase* is a number that grows with
+//! each view. *Forgotten* partitions are those that await a refill.
+//!
+//! `planted::is` enables a deliberate bug in tests, and is false otherwise.
 
 mod breakers;
 mod fences;
@@ -46,6 +53,7 @@ pub(crate) struct ViewPublisher {
     pub(crate) breakers: SharedBreakers,
     pub(crate) own_partitions: OwnPartitionsCache,
     changes: Arc<ViewNotifier>,
+    /// The number of the last membership change whose cleanup has finished.
     cleaned_up: watch::Sender<Option<u64>>,
     /// Whether this node is in [`quarantine`](crate::recovery::quarantine) and serves no requests.
     quarantined: AtomicBool,
@@ -57,6 +65,7 @@ pub(crate) struct ViewPublisher {
 
 /// What the view depends on beside gossip.
 struct ViewInputs {
+    /// The stage by whose rules this node routes requests.
     mark: Option<StageMark>,
     /// The last stage that this node has [sealed](fences).
     sealed: Option<StageMark>,
@@ -147,7 +156,8 @@ impl ViewPublisher {
         self.names.subscribe()
     }
 
-    /// See [`Gossip::given_up`].
+    /// Returns the members that are being removed, and whose data cannot be read any more. See
+    /// [`Gossip::given_up`].
     pub(crate) fn given_up(&self) -> BTreeSet<NodeId> {
         self.gossip.with(|gossip| gossip.given_up())
     }
@@ -199,6 +209,7 @@ impl ViewPublisher {
             let ring_state = gossip.ring_state();
             let was_unknown = inputs.rings.ring_state().is_none();
             let rings_of = inputs.rings.ring_state();
+            // The view keeps its rings until `allow_ring` admits a later one.
             let is_allowed = rings_of.zip(ring_state).is_none_or(|(old, new)| {
                 new.current.number <= old.current.number.max(inputs.allowed_ring)
             });
@@ -226,6 +237,7 @@ impl ViewPublisher {
         });
 
         let phase = view.phase;
+        // Tell the other nodes whether this one may lack writes.
         let has_refill = awaiting_refill(&view).next().is_some();
         let recovering = if has_refill { "1" } else { "" };
         // The value is short and the key exists from the start, so this cannot fail.
@@ -327,10 +339,12 @@ fn names_in(gossip: &Gossip, before: &NodeNames) -> NodeNames {
     NodeNames::new(left.chain(present.iter().map(|(id, name)| (*id, *name, false))))
 }
 
+/// Builds the view that follows the one with this `phase`.
 fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> View {
     let mut view = inputs.rings.view(me, inputs.mark);
 
-    // A change may leave nodes behind, which lags and seals keep out.
+    // A change may go on without some nodes. So the fence tells this node's lag, and `required`
+    // refuses senders whose lag is too great.
     let stage = inputs.rings.stage(inputs.mark);
     let open = view.fence.number + 1;
     if let Some(stage) = stage.filter(|_| !planted::is("lag-not-told")) {

@@ -1,4 +1,4 @@
-//! Wakes tasks when the view has changed.
+//! Wakes tasks when the *view* has changed: this node's picture of the rings and of the live nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,8 +1,10 @@
 //! Background workers: their pauses, their back-off and restart after a failure, their suspension
 //! in quarantine, and what operators see of them.
 //!
-//! A worker is a loop of rounds that is handed its [`Worker`]. It calls [`Worker::rest`] after each
-//! round, and returns an error to be started again. `process/tasks.rs` lists all of them.
+//! A worker is a loop that is handed its [`Worker`], and a *round* is one turn of that loop. It
+//! calls [`Worker::rest`] after each round, and returns an error to be started again. A *problem*
+//! is an entry in the list of faults that the node shows to operators. `process/tasks.rs` lists all
+//! workers.
 
 mod status;
 #[cfg(test)]
@@ -46,7 +48,7 @@ const BEHIND: Duration = Duration::from_secs(20);
 /// Shortest and longest pause after a paced step.
 const PACE_MIN: Duration = Duration::from_millis(2);
 const PACE_MAX: Duration = Duration::from_millis(250);
-/// Such a step takes about as much work as a copy of so many bytes.
+/// The work of a paced step, as the bytes of a copy that takes about as long.
 const STEP_BYTES: usize = 64 << 10;
 
 /// How a worker is run.
@@ -56,7 +58,8 @@ pub(crate) struct Rules {
     pub(crate) is_critical: bool,
     /// It changes data as a member of the ring, and so is suspended in quarantine.
     pub(crate) is_member: bool,
-    /// `None` if it never blocks. Otherwise it runs outside of the runtime's worker threads.
+    /// The kind of its blocking work; `None` if it never blocks. With one, it runs outside of the
+    /// runtime's worker threads.
     pub(crate) duty: Option<Duty>,
 }
 
@@ -181,6 +184,7 @@ impl Worker {
             }
         };
         let pause = BACKOFF.after(if self.rules.is_critical { 1 } else { in_a_row });
+        // The change may have removed the cause, so the pauses begin short again.
         if timeout(pause, changed).await.is_ok() {
             self.status.lock().backoffs = 0;
         }
@@ -245,6 +249,7 @@ impl Worker {
         self.status.lock().report(self.name, is_suspended)
     }
 
+    /// Counts a finished round, and sets or clears the problem of this worker.
     fn count_round(&self) {
         let mut status = self.status.lock();
         let failure = status.failure.take();
@@ -267,6 +272,7 @@ impl Worker {
     }
 }
 
+/// Polls `work` only while the node is not in quarantine. The work is suspended, not cancelled.
 async fn outside_quarantine(cluster: Arc<ViewPublisher>, mut work: BoxFuture<'_, Ended>) -> Ended {
     loop {
         cluster.quarantine_ended().await;

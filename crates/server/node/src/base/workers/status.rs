@@ -1,4 +1,5 @@
-//! What a worker has done since the start of the node.
+//! The state and the counters of one background worker since the start of the node, as operators
+//! see them. A *round* is one turn of the worker's loop.
 
 use dynamokv_rpc::pb;
 use tokio::time::Instant;
@@ -15,6 +16,7 @@ pub(super) enum State {
 pub(super) struct Status {
     pub(super) state: State,
     pub(super) rounds: u64,
+    /// The work done, in `unit`s: of a pass with `total` units, or else since the start.
     pub(super) done: u64,
     pub(super) total: Option<u64>,
     pub(super) unit: &'static str,

@@ -9,6 +9,10 @@
 //!
 //! Invariant: a learner becomes a voter only with every promise and proposal that a majority has
 //! granted, as far as any member still has them.
+//!
+//! A *bucket* is a group of records, chosen by the hash of their names (see `table`). A node's
+//! *generation* counts its starts. A *fence* tells how far the sender of a request is with
+//! membership changes, and has a *lag* until that sender reads from the next ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -173,6 +177,7 @@ async fn fetch(base: &Base, catalog: &Catalog, from: NodeId) -> Result<Source, R
         }
 
         let Some(further) = page.next.filter(|further| *further > next) else {
+            // All of a complete copy is merged now, so this node's is complete too.
             if source.voter_state.has_copy {
                 catalog.promote(None);
             }
@@ -194,6 +199,7 @@ async fn complete_interrupted(
     worker: &Worker,
 ) {
     let open = catalog.state.lock().table.open.clone();
+    // A new ballot shows that a proposer is at work, so its time begins anew.
     seen.retain(|name, seen| open.contains(name) && catalog.record(name).promised == seen.ballot);
 
     for name in open {

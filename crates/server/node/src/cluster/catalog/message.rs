@@ -1,4 +1,8 @@
-//! The peer requests about the catalog, and their answers.
+//! The requests about the catalog that members send to each other, and their answers.
+//!
+//! A *record* is the Paxos state of one name, and merging one serves as prepare, accept and commit
+//! (see `record`). For anti-entropy, the records are grouped into *buckets* by the hash of their
+//! names.
 
 use std::collections::BTreeMap;
 

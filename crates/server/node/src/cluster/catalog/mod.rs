@@ -128,6 +128,7 @@ impl Catalog {
             if let Some(record) = saved.and_then(|saved| CatalogRecord::decode(saved).ok()) {
                 state.table.merge(record);
             } else {
+                // The record may have held a vote or an entry, so this node must catch up.
                 tracing::warn!("damaged record of the catalog");
                 state.is_voter = false;
                 state.has_copy = false;
@@ -192,7 +193,8 @@ impl Catalog {
             .collect()
     }
 
-    /// The digest of the records, unless this node is a learner or has an open ballot.
+    /// The digest of the records, unless this node is a learner, or has promised a ballot that has
+    /// led to no confirmed entry yet.
     pub(crate) fn settled(&self) -> Option<u64> {
         let state = self.state.lock();
         let is_settled = state.is_voter && state.table.open.is_empty();
@@ -386,7 +388,8 @@ impl Catalog {
     }
 }
 
-/// Returns this node's voter state for a request that carries `fence`.
+/// Returns this node's voter state for a request that carries `fence`, which tells how far its
+/// sender is with membership changes.
 fn voter_state(base: &Base, fence: Fence, flags: Flags) -> VoterState {
     let view = base.cluster.view();
     let generations = base.cluster.gossip().with(|gossip| {

@@ -16,6 +16,9 @@
 //! Invariant: decided commands for one name take effect one after the other, each on the result of
 //! the one before, and at most once. For the latter, an entry lists the ids of the commands that
 //! made it, so a proposer notices if a rival has completed its proposal.
+//!
+//! A *rival* is another proposer for the same name. `planted::is` enables a deliberate bug in
+//! tests, and is false otherwise.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Quorums of the catalog: which answers suffice for a Paxos phase, and which for a catch-up.
+//! Quorums of the catalog: which answers suffice for a Paxos phase, and which for a *catch-up*, in
+//! which a member fetches all that a majority may have accepted.
 //!
 //! - A phase needs the votes of a majority. During a membership change it needs one in each ring
 //!   (joint consensus), except for the decision on that change.
@@ -10,6 +11,8 @@
 //!
 //! Invariant: apart from that exception, the quorum of a phase shares a voter with every other one,
 //! and with that of every catch-up.
+//!
+//! `planted::is` enables a deliberate bug in tests, and is false otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,9 +44,10 @@ impl Members {
         Self { rings, given_up }
     }
 
-    /// Returns the members whose majorities a catch-up must meet. As long as the current ring admits
-    /// a node that lags, each decision needs a majority of it. The next ring is left out then: its
-    /// new members and one absent member may be a majority without a voter.
+    /// Returns the members whose majorities a catch-up must meet. As long as the current ring
+    /// admits a node that lags (does not read from the next ring yet), each decision needs a
+    /// majority of it. The next ring is left out then: its new members and one absent member may be
+    /// a majority without a voter.
     pub(super) fn of_catch_up(view: &View, given_up: BTreeSet<NodeId>) -> Self {
         let mut members = Self::new(view, given_up);
         if view.fence.lag() > 0 {

@@ -90,6 +90,7 @@ impl Table {
         } else {
             Changed::Entry
         };
+        // XOR takes the old record out of the digest, and puts the new one in.
         let difference = known.map_or(0, hash) ^ hash(&merged);
 
         // Update the summaries of the table.

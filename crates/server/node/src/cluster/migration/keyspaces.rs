@@ -9,6 +9,10 @@
 //! of the third step. The node that stores it creates its keyspace too.
 //!
 //! Invariant: data that was not dropped is never hidden for good because its name is unknown.
+//!
+//! `format-11` is the cluster setting that is switched on once no member runs 0.1.1. The *rank* of
+//! a keyspace's entry in the catalog is its *incarnation*, which each drop or clear raises.
+//! `planted::is` enables a deliberate bug in tests, and is false otherwise.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -108,6 +112,7 @@ async fn step(base: &Base, metadata: &Metadata) -> Result<bool, AdminError> {
     let finishes = base.cluster.gossip().with(|gossip| {
         // The value is short, so this cannot fail.
         let _ = gossip.set_kv(KEY_SEARCHED, ON);
+        // Only one member finishes: the one that also proposes membership changes.
         gossip.is_proposer() && members.all(|member| gossip.kv(member.id, KEY_SEARCHED).is_some())
     });
 

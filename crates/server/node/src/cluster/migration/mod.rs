@@ -14,6 +14,9 @@
 //! A new node takes the same steps, and learns in the second one that its cluster has a catalog.
 //!
 //! Invariant: until the first step has ended, the earlier release can still use the directory.
+//!
+//! A *format* is the numbered version of a data directory. A *switch* is a cluster setting that
+//! turns a feature on for good, once all members support it.
 
 pub(crate) mod keyspaces;
 mod record;

@@ -1,4 +1,5 @@
-//! The record of all settings and keyspaces that formats 1 to 4 gossip in place of a catalog.
+//! Migrates the *record*, one text with all settings and keyspaces, which the data formats 1 to 4
+//! gossip in place of a catalog.
 //!
 //! Records are totally ordered, and each node takes over the greatest one that it sees. A single
 //! member could confirm a command, so a majority may lack the greatest record. The catalog is
@@ -6,6 +7,8 @@
 //!
 //! Invariant: only a node with exactly that record takes its own catalog for a whole copy. Any
 //! other node fetches one before it serves or votes.
+//!
+//! `planted::is` enables a deliberate bug in tests, and is false otherwise.
 
 use std::collections::BTreeMap;
 
@@ -151,6 +154,7 @@ async fn begin_catalog(
     records.extend(made_of.into_iter().flat_map(entries));
 
     let is_whole = made_of.is_some();
+    // A node that awaits a refill may have lost data, so it must catch up before it votes.
     let is_voter = is_whole && base.cluster.view().forgotten.is_empty();
     metadata.catalog.begin(records, is_whole, is_voter);
     metadata.catalog.sync().await?;
@@ -164,6 +168,8 @@ async fn begin_catalog(
     Ok(())
 }
 
+/// Returns whether a setting goes into the catalog's first entry, its *origin*, and gets no entry
+/// of its own.
 fn is_of_origin(name: &str) -> bool {
     [CATALOG, LAST_DROP].contains(&name)
 }
@@ -220,6 +226,7 @@ fn refuse_missed_drop(
         return Ok(());
     }
 
+    // An empty store has nothing to bring back.
     let has_data = store.has_registers(TokenRange::ALL)?
         || !store.scan(TokenRange::ALL, None, 1, 1)?.entries.is_empty();
     if !has_data {

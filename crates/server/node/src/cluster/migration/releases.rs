@@ -1,4 +1,6 @@
-//! Tells the releases of the other members by the features that they gossip.
+//! Checks that the other members run releases beside which this one can serve, before this node
+//! raises its data format. The features that a member gossips tell its release: 0.1.1 is the first
+//! with `format-10`, and only later ones have `format-11`.
 
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{Gossip, RingState};

@@ -1,5 +1,6 @@
-//! The switches of formats 1 to 10. This release behaves as if all were on, but the nodes and tools
-//! of 0.1.1 read them, and its guides set them.
+//! Turns on the switches of the data formats 1 to 10. A *switch* is a cluster setting that enables
+//! a feature for good. This release behaves as if all of these were on, but the nodes and tools of
+//! 0.1.1 read them, and its guides set them.
 
 use dynamokv_api::ClusterSettings;
 

@@ -1,4 +1,5 @@
-//! The access tokens that formats 1 to 4 gossip, each under a key of its own.
+//! Keeps the access tokens of a cluster that has no catalog yet, and moves them into the catalog.
+//! The data formats 1 to 4 gossip the *record* of each token under a key of its own.
 //!
 //! Invariant: a record changes only once, when its token is revoked. So the union of the records of
 //! all nodes, in which a revocation wins, is the same in whatever order they arrive.
@@ -98,6 +99,7 @@ fn union<'a>(nodes: impl Iterator<Item = &'a NodeState>) -> Records {
     let mut records = Records::new();
     for record in values.filter_map(|(_, value)| value.value.parse::<TokenRecord>().ok()) {
         let known = records.entry(record.id).or_insert_with(|| record.clone());
+        // A record without a hash is a revocation.
         if record.hash.is_none() {
             known.hash = None;
         }

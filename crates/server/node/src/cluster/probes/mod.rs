@@ -1,5 +1,9 @@
 //! Probes the peers whose circuit breakers ask for that, so that no client waits to find out
 //! whether one is healthy. [`self_test`] answers such probes.
+//!
+//! Requests avoid a peer after a failure. A *probe* then asks that peer for its health, and the
+//! answer decides whether it stays avoided. `reach` checks whether this node reaches enough
+//! members.
 
 pub(crate) mod reach;
 pub(crate) mod self_test;
@@ -97,6 +101,7 @@ async fn await_live(base: &Base, peer: NodeId) -> bool {
 /// before it counts as unreachable: that decides whether this node is ready.
 async fn ask(base: &Base, peer: NodeId) -> Result<Health, ReplicaError> {
     let limit = Duration::from_millis(base.config.timeout_ms);
+    // A probe allows its timeout once for the disk and once for the network, and more across zones.
     let late = match base.cluster.view().shares_zone(peer) {
         true => probe_timeout(base) * 2,
         false => probe_timeout(base) * Config::FAR_FACTOR,

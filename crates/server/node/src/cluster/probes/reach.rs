@@ -1,4 +1,8 @@
-//! Whether this node reaches enough members. Each error is a text for people.
+//! Checks whether this node reaches enough members to serve requests. Each error is a text for
+//! people.
+//!
+//! A member is *missing* if gossip takes it to be down, or this node's circuit breaker for it has
+//! found it unreachable. The quorum `local` counts only the replicas in this node's zone.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -57,6 +61,7 @@ pub(crate) fn check_keyspace(base: &Base, keyspace: &KeyspaceSettings) -> Result
     };
     let read = or_usual(keyspace.read_quorum, base.read_quorum(&view));
     let write = or_usual(keyspace.write_quorum, base.write_quorum());
+    // It suffices that either reads or writes work.
     let quorum = read.min(write);
     if !keyspace.linearizable && !keyspace.strict {
         return check_count(&view, &missing, quorum);
@@ -83,6 +88,7 @@ pub(super) fn check_links(base: &Base) -> Result<(), String> {
     let missing = missing(base, &view, PeerHealth::Silent);
     let has_local = base.keyspaces.has_local();
     let counts = |id| !has_local || view.shares_zone(id);
+    // A missing member whose heartbeats still arrive is running, so other nodes reach it.
     let (cut_off, down): (BTreeSet<_>, BTreeSet<_>) = base.cluster.gossip().with(|gossip| {
         missing
             .iter()

@@ -1,5 +1,8 @@
 //! Counts the keys and bytes of owned partitions, once: after a start, for a new quota, and when a
 //! partition is gained. Each write keeps them up to date from then on.
+//!
+//! A *tally* has the counts of one keyspace, by partition (see `tally`). A partition that awaits a
+//! refill (`forgotten`) is not counted.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -134,6 +137,7 @@ impl<'a> Reader<'a> {
         let snapshot = self.store.snapshot();
         self.step_bytes += OVERHEAD_BYTES;
 
+        // The two kinds of keys are stored apart.
         for linearizable in [false, true] {
             let mut after = None;
             loop {

@@ -2,6 +2,9 @@
 //!
 //! Each node counts what it stores ([`counting`], [`tally`]) and what it is asked ([`rate`]), sends
 //! [`reports`] of that, and decides from its own numbers and the reported ones.
+//!
+//! A *meter* is the state of one quota: a `Tally` of keys and bytes, or a `Rate` of requests. A
+//! `Charge` is what a request costs of the rate.
 
 pub(crate) mod counting;
 mod rate;
@@ -93,6 +96,7 @@ impl Quotas {
     pub(crate) fn resized(&self, key: &ObjectKey, before: Usage, after: Usage) {
         let sort = key.sort().map(|sort| sort.as_ref());
         let bytes = after.bytes as usize;
+        // The memory budget predicts the size of replies from this, with or without a quota.
         Budget::of_process().note_size(key.keyspace().as_str(), key.key(), sort, bytes);
 
         if before == after {

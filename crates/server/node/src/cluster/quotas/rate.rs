@@ -1,4 +1,9 @@
-//! This node's part of the requests a second that a keyspace allows: a token bucket.
+//! Limits the requests a second of a keyspace on this node, by a token bucket.
+//!
+//! The limit is that of the whole cluster. In each *round* of reports, a node computes its part,
+//! the *allowance*, from the demand of the others. Requests that cannot be split may take more
+//! tokens than there are, and leave a *debt*. A *validation* is an internal read by which the Redis
+//! front end checks that a key has not changed since an earlier read.
 
 use std::num::NonZeroU64;
 
@@ -72,6 +77,7 @@ impl Rate {
                 return true;
             }
             Charge::Validation => (1, 1.0),
+            // A retry passes despite a debt, unless that has reached its limit.
             Charge::Retry(count) if self.tokens < 0.0 => (count, floor + 1.0),
             Charge::Whole(count) | Charge::Retry(count) => (count, 1.0),
             Charge::Divisible(count) => (count, count as f64),

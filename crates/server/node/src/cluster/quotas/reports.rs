@@ -1,4 +1,5 @@
-//! Exchanges usage reports with the other members.
+//! Exchanges usage reports with the other members, once in each gossip interval. A *report* has a
+//! node's part of the keys, bytes and requests of one keyspace with a quota.
 //!
 //! Gossip carries a node's reports while they fit into a value. Of longer ones it carries a hash, and
 //! they are fetched when that changes.
@@ -58,6 +59,7 @@ async fn follow(base: &Base, known: &mut Known) {
             .collect()
     });
     known.retain(|node, _| gossiped.contains_key(node));
+    // Only values that have changed are parsed or fetched.
     gossiped.retain(|node, value| known.get(node).is_none_or(|(before, _)| before != value));
     let read = gossiped.into_iter().map(|(node, value)| async move {
         let text = if value.starts_with(HASH) {
@@ -74,7 +76,7 @@ async fn follow(base: &Base, known: &mut Known) {
     known.extend(join_all(read).await.into_iter().flatten());
 }
 
-/// Gives the meters what the others report, and returns this node's reports.
+/// Gives this node's tallies and rate limits what the others report, and returns its own reports.
 fn next_round(quotas: &Quotas, known: &Known) -> BTreeMap<String, UsageReport> {
     let others = |keyspace: &Keyspace| -> Vec<UsageReport> {
         let reports = known

@@ -1,4 +1,5 @@
-//! Estimates the keys and bytes of a keyspace in the whole cluster.
+//! Estimates the keys and bytes of a keyspace in the whole cluster, for its quota. In each *round*,
+//! about one gossip interval, every member *reports* what it has counted in its partitions.
 //!
 //! The reports of the members are exact, but seconds old. This node's own partitions are up to date,
 //! but only a sample. So the sample is scaled to the ring, and corrected by as much as the reports
@@ -91,6 +92,7 @@ impl Tally {
         let Some(reported) = self.reported.filter(|_| !is_exact) else {
             return self.sample();
         };
+        // A report within the range of the recent samples may only be old, and corrects nothing.
         let correction = |of: fn(&Usage) -> i64| {
             let recent = || self.recent.iter().map(of);
             let reported = of(&reported);
@@ -103,6 +105,7 @@ impl Tally {
             }
     }
 
+    /// Returns this node's own counts, scaled to the whole ring.
     fn sample(&self) -> Usage {
         total(&[self.report()]).unwrap_or_default()
     }
@@ -129,6 +132,7 @@ fn total(reports: &[UsageReport]) -> Option<Usage> {
     })
 }
 
+/// Returns the part of the ring that a partition covers, in the unit of `UsageReport::share`.
 fn share_of(partition: TokenRange) -> u64 {
     let tokens_a_share = u64::MAX / UsageReport::WHOLE_RING + 1;
     (partition.last.0 - partition.first.0) / tokens_a_share + 1

@@ -60,6 +60,7 @@ impl UsageReport {
     /// are exact if all members report, and otherwise extrapolated from the shares that do.
     pub fn total(reports: &[Self]) -> Option<(u64, u64)> {
         let sum = |of: fn(&Self) -> u64| -> u128 { reports.iter().map(of).map(u128::from).sum() };
+        // With N replicas the shares add up to N rings, so the division yields one copy.
         let share = sum(|report| report.share);
         let scaled = |sum: u128| {
             let scaled = (sum * u128::from(Self::WHOLE_RING) + share / 2).checked_div(share)?;

@@ -1,5 +1,8 @@
 //! What the catalog keeps for backups: the last complete one, and the unfinished restores.
 //! These entries need no vote: the entry with the higher rank wins, and their rank is a time.
+//!
+//! A restore keeps its progress in a *checkpoint*, a text that the restoring tool writes. It holds
+//! for one *incarnation* of each keyspace, which a drop or a clear ends.
 
 use dynamokv_storage::Keyspace;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -57,6 +60,7 @@ pub(crate) async fn checkpoint(
     keyspaces: &[Keyspace],
     text: Option<String>,
 ) -> Result<String, AdminError> {
+    // This is a read, and this node may have missed the latest checkpoint.
     if text.is_none() {
         metadata.require_catalog(base)?;
         fetch::catch_up(base, &metadata.catalog).await;
@@ -73,6 +77,7 @@ pub(crate) async fn checkpoint(
     check_length("text", &text, CHECKPOINT_BYTES_MAX)?;
 
     let now_ms = base.clock.now_ms();
+    // The rank must rise even if this node's clock is behind that of the last writer.
     let successor = |name: &str, value| Entry {
         rank: now_ms.max(metadata.catalog.entry(name).rank + 1),
         value,
@@ -91,7 +96,9 @@ pub(crate) async fn checkpoint(
     Ok(text)
 }
 
-/// Returns whether the text of a restore of this one keyspace begins with `fence`.
+/// Returns whether the checkpoint of a restore of this one keyspace begins with `fence`. A restore
+/// sends that text with each batch, so that it stops after a drop, a clear, or the start of
+/// another.
 pub(crate) async fn passes_fence(
     base: &Base,
     metadata: &Metadata,

@@ -1,4 +1,5 @@
-//! Carries out the commands of operators.
+//! Carries out the commands by which operators change the catalog: settings, keyspaces, access
+//! tokens and denied certificates.
 //!
 //! 1. A [dry run](super::dry_run) checks all changes, so that a wrong one stops the command before
 //!    any effect.
@@ -8,6 +9,9 @@
 //!
 //! Invariant: after a successful command, its entries are durable on a majority, and in force on
 //! all members that can be reached. A command that a fault or a rival interrupts ends as unknown.
+//!
+//! A new keyspace is *pending* until the members have checked that it is empty, and then *open*. Of
+//! two entries for a name, the one with the higher *rank* wins without a vote.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -165,8 +169,9 @@ async fn change_keyspace(
     Ok(replaced.map(|settings| settings.to_string()))
 }
 
-/// Marks a keyspace with the name of a database as one, unless it exists already. The mark comes
-/// before the keyspace, so that no interrupted command leaves a database without it.
+/// Marks a keyspace that has the name of a Redis database as one, by an entry of its own, unless it
+/// exists already. The mark comes before the keyspace, so that no interrupted command leaves a
+/// database without it.
 async fn mark_database(
     base: &Base,
     metadata: &Metadata,
@@ -236,6 +241,7 @@ async fn await_creation(
     }
 
     proposer.confirm(&name, |_, _| true).await?;
+    // The keyspace has opened if it still has the settings for which it was pending.
     if now()
         .is_some_and(|now| now.dropped.is_none() && (now.needs_new_keyspace() || now.last_writer))
     {

@@ -1,4 +1,5 @@
-//! The cluster settings, and the values that they allow.
+//! Defines the cluster settings that operators can change: their names, defaults and allowed
+//! values.
 
 use dynamokv_api::{ClusterSettings, cluster_id};
 
@@ -11,7 +12,7 @@ pub(crate) const FORMAT_11: &str = "format-11";
 /// With a lower one, an operator of 0.1.1 has set it.
 pub(crate) const ADOPTED_RANK: u64 = 1;
 
-/// The same limit as that of a ring.
+/// Greatest number of replicas: the same limit as that of a ring.
 pub(crate) const REPLICAS_MAX: usize = 16;
 const NONE: &str = "none";
 const YEAR_S: u64 = 365 * 24 * 3_600;

@@ -1,10 +1,12 @@
-//! Which members must know of a drop or a clear before the command ends.
+//! Decides which members must know of the drop or clear of a keyspace before the command ends.
 //!
 //! A member that does not know of it still takes writes for the old
 //! [incarnation](crate::base::keyspaces), and deletes them when it finds out.
 //!
 //! Invariant: the members that lack a confirmed drop or clear are too few for the write quorum of
 //! the keyspace.
+//!
+//! `planted::is` enables a deliberate bug in tests, and is false otherwise.
 
 use std::collections::BTreeSet;
 
@@ -49,6 +51,7 @@ impl Deletion {
             Some(KeyspaceQuorum::Zones(_)) => local,
             None => base.write_quorum().get(),
         };
+        // A zone that is cut off may still write with the quorum `local`, even if that was changed.
         match stored.has_local_writes {
             true => Self::Ordinary(quorum.min(local)),
             false => Self::Ordinary(quorum),
@@ -86,7 +89,8 @@ impl Deletion {
     }
 }
 
-/// Returns the members of both rings that are not among the nodes, nor given up.
+/// Returns the members of the current and the next ring that are neither among `nodes` nor being
+/// removed.
 fn missing(base: &Base, view: &View, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let given_up = base.cluster.given_up();
     let rings = [Some(&view.current), view.next.as_ref()]

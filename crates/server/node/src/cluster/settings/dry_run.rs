@@ -3,7 +3,8 @@
 //! The catalog decides each name by itself, and cannot take a change back. So the changes are first
 //! applied to copies of this node's entries, each to the result of those before it.
 //!
-//! Invariant: a failed precondition refuses a command only after this node has caught up.
+//! Invariant: a failed precondition refuses a command only after this node has caught up with the
+//! catalog of the other members.
 
 use std::collections::BTreeMap;
 
@@ -75,6 +76,8 @@ impl<'a> DryRun<'a> {
                 Name::Setting(_) => assumed.settings.push(change),
                 Name::Keyspace(keyspace) => {
                     assumed.keyspaces += isize::from(is_created(entry)) - isize::from(was_created);
+                    // A pending keyspace opens only if it is empty. The rank of its entry is its
+                    // incarnation.
                     if settings_in(entry).is_some_and(|settings| settings.pending) {
                         let keyspace = Keyspace::new(keyspace).map_err(invalid)?;
                         run.must_be_empty.push(keyspace.in_incarnation(entry.rank));

@@ -1,4 +1,4 @@
-//! The errors of the commands of operators.
+//! The errors of the commands by which operators change the catalog.
 
 use crate::local::admin_error::AdminError;
 use crate::local::words::counted;
@@ -6,7 +6,7 @@ use crate::local::words::counted;
 /// Why a command failed.
 #[derive(Debug)]
 pub(crate) enum CommandError {
-    /// The keyspace was pending, and did not open.
+    /// A new keyspace had to be empty and had keys, or was dropped before it opened.
     CreationWithdrawn {
         keyspace: String,
     },

@@ -1,8 +1,8 @@
 //! Rolls out features in an upgraded cluster.
 //!
-//! Each node gossips the features that it supports. Once all members have supported one for
-//! `feature-delay-s`, the member that proposes membership changes switches it on. Until then, the
-//! upgrade can be rolled back.
+//! A *switch* is a cluster setting that turns a feature on for good. Each node gossips the features
+//! that it supports. Once all members have supported one for `feature-delay-s`, the member that
+//! proposes membership changes switches it on. Until then, the upgrade can be rolled back.
 //!
 //! Invariant: a switch that an operator has set, on or off, is left as it is.
 
@@ -51,7 +51,7 @@ impl Rollout {
         let mut coming = gossip.with(|gossip| switches_to_come(gossip));
         coming.retain(|_| has_copy);
 
-        // Every member keeps the time, since any of them can become the leader.
+        // Every member keeps the time, since any of them can become the one that proposes.
         self.supported_since.retain(|name, _| coming.contains(name));
         for name in coming {
             self.supported_since

@@ -1,4 +1,4 @@
-//! The keyspaces of the databases of Redis. The first write to each creates it.
+//! Creates the keyspace of a numbered Redis database at the first write to it.
 //!
 //! That write proposes the keyspace as a linearizable one, and is itself refused as not applied:
 //! its sender retries it. A node makes one such attempt at a time.
@@ -54,8 +54,9 @@ pub(crate) fn is_due(keyspaces: &Keyspaces, keyspace: &Keyspace) -> bool {
     database_number(keyspace.as_str()).is_some() && !keyspaces.is_created(keyspace.as_str())
 }
 
-/// Returns whether Redis clients may use a keyspace if it keeps siblings. That of a database never
-/// gives up agreement by a forgotten `--kind`: it needs a setting that shows the intent.
+/// Returns whether Redis clients may use a keyspace if it keeps siblings. The keyspace of a
+/// database needs an explicit setting for that, so that a forgotten `--kind` does not cost
+/// linearizability.
 pub(crate) fn may_keep_siblings(keyspace: &str, settings: &KeyspaceSettings) -> bool {
     database_number(keyspace).is_none() || settings.allows_redis_siblings()
 }
@@ -124,6 +125,7 @@ pub(crate) async fn create(base: &Base, metadata: &Metadata, present: &Keyspace)
         value: Some(CHANGE),
     };
     match commands::change(base, metadata, &[change], WAIT).await {
+        // Also after a success, this error makes the sender retry its write.
         Ok(_) => Error::KeyspacePending,
         Err(_) if base.keyspaces.is_created(keyspace) => Error::KeyspacePending,
         Err(CommandError::CreationWithdrawn { .. }) => {

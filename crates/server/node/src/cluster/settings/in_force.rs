@@ -5,6 +5,9 @@
 //!
 //! Invariant: a change is applied before the catalog acknowledges it, so a confirmed command holds
 //! for every later request to the members that it reached.
+//!
+//! The *rank* of a keyspace's entry is its *incarnation*, which each drop or clear raises.
+//! Keyspaces are *adopted* once those that earlier releases used without creating them are created.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +34,7 @@ use crate::cluster::quotas::Quotas;
 pub(crate) struct InForce {
     store: Arc<ObjectStore>,
     keyspaces: Arc<Keyspaces>,
-    /// The meters of the quotas of the keyspaces.
+    /// The counters and rate limits for the quotas of the keyspaces.
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) tokens: ClusterTokens,
     pub(crate) restores: Restores,
@@ -48,6 +51,7 @@ pub(crate) struct InForce {
 /// The entries of the catalog that are neither keyspaces nor tokens.
 #[derive(Default)]
 struct Listed {
+    /// The first entry of the catalog. The record for gossip takes its version from it.
     origin: ClusterSettings,
     settings: BTreeMap<String, String>,
     denied: BTreeSet<String>,
@@ -223,6 +227,7 @@ impl InForce {
         self.predecessor.store(id.unwrap_or(0), Ordering::Relaxed);
 
         let gossip = self.cluster.gossip();
+        // With this switch, members of 0.1.1 are refused, and cannot open this data directory.
         if record.is_on(FORMAT_11) {
             gossip.with(|gossip| gossip.require_feature(FORMAT_11));
             if let Err(error) = self.store.raise_format(11) {

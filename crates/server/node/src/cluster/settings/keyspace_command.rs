@@ -1,4 +1,9 @@
-//! What an operator's command makes of a keyspace.
+//! Parses an operator's command for a keyspace, and computes the settings that the keyspace has
+//! afterwards, or why the command is refused.
+//!
+//! The *fixed* settings, the kind and `ttl-max-s`, last until a drop. Some others are *listed
+//! apart*: the value of `keyspace/NAME` in a listing of the settings lacks them. A new keyspace is
+//! *pending* while the members check that it is empty.
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_redis::database_number;
@@ -14,7 +19,7 @@ pub(super) enum KeyspaceCommand<'a> {
     Set(Option<&'a str>),
     /// Creates the keyspace, or checks that it has these settings.
     Create(&'a str),
-    /// Creates the keyspace, and the keys that the name has become late keys.
+    /// Creates the keyspace. Keys that already exist under its name become late keys.
     Replace(&'a str),
     Update(&'a str),
     Drop,
@@ -37,7 +42,8 @@ impl<'a> KeyspaceCommand<'a> {
         }
     }
 
-    /// Returns whether the command deletes all keys, by beginning the next incarnation.
+    /// Returns whether the command deletes all keys. It does so by beginning the next
+    /// *incarnation*, a numbered life of the keyspace.
     pub(super) fn ends_incarnation(self) -> bool {
         matches!(self, Self::Drop | Self::Clear)
     }

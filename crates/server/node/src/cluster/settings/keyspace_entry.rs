@@ -1,7 +1,9 @@
-//! The value of a keyspace's entry in the catalog: its settings, and two marks behind them.
+//! Parses and writes the value of a keyspace's entry in the catalog: its settings, and two *marks*
+//! behind them, for late keys and for writes with the quorum `local`.
 //!
-//! In entries of their own the marks would need a second vote: a member could learn of the next
-//! incarnation before the mark of its late keys, and delete them. No client gets the marks.
+//! In entries of their own the marks would need a second vote. A member could then learn of the
+//! next *incarnation* (the numbered life of a keyspace) before the mark of its late keys, and
+//! delete them. No client gets the marks.
 
 use std::fmt;
 
