@@ -1,4 +1,5 @@
-//! A network that can be cut in two: TCP in the demo and the playground, and pipes in tests.
+//! Wraps a network so that it can be cut in two, which simulates a network partition. The demo and
+//! the playground wrap TCP, and tests wrap pipes.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -34,6 +35,7 @@ impl<N> Plug<N> {
         }
     }
 
+    /// Fails unless this node and `other` are on the same side of the cut.
     fn reaches(&self, other: &str) -> io::Result<()> {
         let cut_off = self.cut_off.lock();
         match cut_off.contains(&self.own) == cut_off.contains(other) {

@@ -74,6 +74,8 @@ impl OpenFiles {
         let limit = limit.map_or(usize::MAX, |limit| {
             usize::try_from(limit).unwrap_or(usize::MAX)
         });
+        // At most a quarter goes to accepted connections, and another quarter stays free for other
+        // uses. The engine gets the rest.
         let quarter = limit / 4;
         let listeners = 1 + [&config.http_listen, &config.redis_listen]
             .into_iter()

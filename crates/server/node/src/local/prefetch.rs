@@ -39,7 +39,8 @@ const HUNG_AFTER: Duration = Duration::from_millis(50);
 /// Completes when its records are loaded. Dropping it cancels the reads that have not begun.
 pub(crate) type Prefetch = BoxFuture<'static, ()>;
 
-/// Its threads start when they are first needed, and end when it is dropped.
+/// Loads records ahead of their requests. Its threads start when they are first needed, and end
+/// when it is dropped.
 pub(crate) struct Prefetcher {
     store: Arc<ObjectStore>,
     blocking: Blocking,
@@ -100,6 +101,7 @@ impl Prefetcher {
         let gathering = pool.queue(reads.collect())?;
 
         Some(Box::pin(async move {
+            // Lets the other requests that are ready queue their reads before a thread is woken.
             tokio::task::yield_now().await;
             let pool = Arc::clone(&gathering.0);
             drop(gathering);
@@ -209,6 +211,7 @@ impl Pool {
         }
     }
 
+    /// The body of a thread: carries out the queued reads, and parks in between.
     fn serve(self: Arc<Self>) {
         let me = thread::current();
         let mut state = self.state.lock();

@@ -1,5 +1,5 @@
-//! Common times for periodic work. Each timer that expires alone wakes the process, and a node has
-//! two dozen of them.
+//! Aligns the timers of periodic work to common *ticks*, one each second. Each timer that expires
+//! alone wakes the process, and a node has two dozen of them.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(crate) fn sleep(pause: Duration) -> Sleep {
 /// Returns when to wake after `pause`: at the last tick within it, and so never later. The nodes of
 /// a process share their ticks.
 ///
-/// A runtime with a single thread has none. Its clock may be simulated, and such a run must not
+/// A runtime with a single thread has no ticks. Its clock may be simulated, and such a run must not
 /// depend on what the process has done before.
 pub(crate) fn due(pause: Duration) -> Instant {
     static FIRST_TICK: OnceLock<Instant> = OnceLock::new();

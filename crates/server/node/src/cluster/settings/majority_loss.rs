@@ -1,8 +1,9 @@
-//! What the catalog keeps when most owners of linearizable keys have lost their disks: the ids of
-//! these nodes, until an operator accepts the loss.
+//! Records in the catalog that most replicas of some linearizable keys have lost their disks. The
+//! entry (the *report*) has the ids of these nodes, until an operator accepts the loss.
 //!
-//! The entry needs no vote, since the catalog may have lost its majority too. Its rank is a time,
-//! so a report outranks an earlier consent that its node has not seen.
+//! The entry needs no vote, since the catalog may have lost its majority too. Of two versions of an
+//! entry, the one with the higher *rank* wins. The rank is a time here, so a report also wins over
+//! an earlier acceptance that its node has not seen.
 
 use std::collections::BTreeSet;
 
@@ -64,6 +65,7 @@ pub(super) fn check_reported(metadata: &Metadata) -> Result<(), AdminError> {
     Ok(())
 }
 
+/// Returns the present time, or a higher rank if the entry is ahead of this node's clock.
 fn next_rank(base: &Base, metadata: &Metadata) -> u64 {
     let present = metadata.catalog.entry(&name()).rank;
     base.clock.now_ms().max(present + 1)

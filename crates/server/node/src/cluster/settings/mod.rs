@@ -84,12 +84,15 @@ pub(crate) struct CreationProgress {
     pub(crate) waits_for: BTreeMap<String, Vec<NodeId>>,
 }
 
-/// The keyspaces that are being created and that a member refuses, by the version of their entry.
+/// The steps that one member has taken in the creation of keyspaces, which
+/// `membership::keyspace_creation` describes. Each map has the name of a keyspace, and the version
+/// of its catalog entry for which the step was taken.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Creations {
+    /// The keyspaces whose requests the member refuses, because they are being created.
     #[prost(btree_map = "string, uint64", tag = "1")]
     pub(crate) refused: BTreeMap<String, u64>,
-    /// Those of which it has no key.
+    /// Those in which its second search has found no key.
     #[prost(btree_map = "string, uint64", tag = "2")]
     pub(crate) empty: BTreeMap<String, u64>,
     /// Those that it has searched without waiting for some member, whose keys may arrive later.
@@ -106,7 +109,7 @@ impl std::ops::Deref for Metadata {
 }
 
 impl Metadata {
-    /// Loads and applies what was saved.
+    /// Loads the catalog from the store, and puts its entries into force.
     pub(crate) fn open(base: &Base, quotas: Arc<Quotas>) -> Result<Self, Error> {
         features::announce(base)?;
 
@@ -264,6 +267,7 @@ pub(crate) async fn run(base: &Base, metadata: &Metadata, worker: &Worker) -> En
         rollout.step(base, metadata, worker).await;
 
         let has_copy = metadata.catalog.exists() && base.keyspaces.is_known();
+        // A node that lacks the catalog, or may have missed changes, retries sooner.
         let pause = if has_copy && !metadata.may_be_outdated(base) {
             LOOK_EVERY
         } else {

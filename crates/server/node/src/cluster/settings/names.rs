@@ -1,4 +1,5 @@
-//! The names of the entries of the catalog. Operators use the same ones.
+//! Parses and formats the names of catalog entries, such as `token/ID`. Operators use the same
+//! names in commands. A *mark* is an entry that only flags the keyspace in its name.
 
 use dynamokv_api::{ClusterSettings, KeyspaceSettings};
 use dynamokv_redis::database_number;
@@ -26,7 +27,7 @@ pub(crate) const DENIED: &str = "denied";
 pub(super) const REVOKED: &str = "revoked";
 /// The setting for the number of copies.
 pub(crate) const REPLICAS: &str = ClusterSettings::REPLICAS;
-/// Lies below [`CHANGE`], since it is no setting.
+/// The entry of [`Name::Decisions`]. It has the prefix [`CHANGE`], since it is no setting.
 const DECISIONS: &str = "change/verdicts";
 const LOSS: &str = "linearizable-loss";
 /// The value that accepts a loss.
@@ -39,14 +40,14 @@ pub(crate) enum Name<'a> {
     Origin,
     Setting(&'a str),
     Keyspace(&'a str),
-    /// By its serial number.
+    /// A denied certificate, by its serial number.
     Certificate(&'a str),
     Token(u64),
     /// The consent to a [loss](super::majority_loss). Only commands use this name.
     Loss,
     /// The nodes of that loss, until it is accepted.
     LossReport,
-    /// One of the last membership changes, by its slot.
+    /// One of the last membership changes, by the number of its ring modulo 64.
     Change(u64),
     /// The decisions on the last membership changes, and the withdrawn requests.
     Decisions,
@@ -64,6 +65,7 @@ impl<'a> Name<'a> {
         (database_number(keyspace)? > 0).then_some(Self::Database(keyspace))
     }
 
+    /// Parses a name. One that has no known form is taken for a setting.
     pub(crate) fn of(name: &'a str) -> Self {
         let token = || u64::from_str_radix(name.strip_prefix(TOKEN)?, 16).ok();
         (name == ORIGIN)
@@ -73,6 +75,7 @@ impl<'a> Name<'a> {
             .or_else(|| (name == DECISIONS).then_some(Self::Decisions))
             .or_else(|| KeyspaceSettings::keyspace_of(name).map(Self::Keyspace))
             .or_else(|| name.strip_prefix(CERTIFICATE).map(Self::Certificate))
+            // These two begin with `BACKUP` too, and so must be tried before it.
             .or_else(|| name.strip_prefix(DATABASE).map(Self::Database))
             .or_else(|| name.strip_prefix(RESTORE).map(Self::Restore))
             .or_else(|| name.strip_prefix(BACKUP).map(Self::Backup))

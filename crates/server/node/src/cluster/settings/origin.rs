@@ -1,4 +1,8 @@
-//! The first entries of a catalog. No other node has a say in them, so they need no vote.
+//! Writes the first entries of the catalog of a new cluster. No other node has a say in them, so
+//! they need no vote.
+//!
+//! The *origin* is the entry with which a catalog begins. A *switch* is a setting that turns a
+//! feature on for good, once all members support it.
 
 use dynamokv_api::ClusterSettings;
 use dynamokv_ring::NodeId;

@@ -1,9 +1,11 @@
-//! Which members take part in the creation of a keyspace, and which it goes on without.
+//! Decides which members the creation of a keyspace waits for, and which it *skips* because they
+//! are away. Each member that takes part searches its store for keys of that name;
+//! `membership::keyspace_creation` has the steps.
 //!
 //! Fewer than W members can be skipped. A write with W copies then has one on another member, which
 //! finds it; and those that are skipped cannot acknowledge such a write among themselves.
 //!
-//! W is that of the nodes. A name that is not created has no quorum of its own, such as `local`.
+//! W is the nodes' default, since a keyspace that is not created yet has no quorum of its own.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +19,8 @@ use crate::cluster::catalog::reachable;
 
 /// The members as this node sees them at one moment.
 pub(crate) struct Participants {
-    /// The members of both rings, and the live nodes that have left but may still deliver keys.
+    /// The members of the current and the next ring, and the live nodes that have left but may
+    /// still deliver keys.
     members: BTreeSet<NodeId>,
     /// The nodes that are not away: neither down, nor failing their probes.
     pub(crate) present: BTreeSet<NodeId>,
@@ -35,7 +38,7 @@ pub(crate) struct Missing {
 }
 
 impl Participants {
-    /// O(members).
+    /// Takes the members from gossip, and their health from the circuit breakers. O(members).
     pub(crate) fn now(base: &Base) -> Self {
         let mut present = reachable(base);
         present.retain(|node| {
@@ -58,6 +61,7 @@ impl Participants {
             let removes_any = gossip
                 .open_change()
                 .is_some_and(|open| !open.removing.is_empty());
+            // A node that has a stage, but is in no ring, took part in a join that did not finish.
             let has_former_joiner = gossip.members().any(|state| {
                 state.profile.status.wants_in()
                     && state.stage_mark().is_some()
@@ -78,7 +82,7 @@ impl Participants {
         !self.has_lost_holder && self.members.is_subset(&self.present)
     }
 
-    /// Returns whether every creation goes on without this node.
+    /// Returns whether every creation goes on without `node`.
     pub(crate) fn skips(&self, node: NodeId) -> bool {
         !self.present.contains(&node)
             && self.members.difference(&self.present).count() < self.write_quorum

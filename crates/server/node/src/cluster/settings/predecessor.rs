@@ -1,7 +1,8 @@
-//! The cluster from which this one was restored. Only its clients may change to this one.
+//! Records the *predecessor*, a cluster setting with the id of the cluster from which this one was
+//! restored. Only the clients of that cluster may change over to this one.
 //!
-//! The restore of a backup ends by changing the setting. That of snapshots runs without a node, and
-//! leaves the id in the store for the next start.
+//! The restore of a backup ends by changing the setting. The restore of snapshots runs without a
+//! node, and leaves the id in the store for the next start.
 
 use dynamokv_api::{ClusterSettings, cluster_id};
 use dynamokv_storage::{Batch, ObjectStore};
@@ -11,10 +12,10 @@ use crate::Error;
 use crate::base::Base;
 use crate::cluster::catalog::Proposer;
 
-/// The value for the setting, until the catalog has it.
+/// Key in the store's metadata that keeps the id until the catalog has it.
 const RESTORED_FROM: &str = "cluster/restored-from";
 
-/// Leaves the id of the cluster to which a snapshot belonged. Not synced.
+/// Saves the id of the cluster to which a snapshot belonged, for the next start. Not synced.
 pub(crate) fn save(store: &ObjectStore, cluster: u64) -> Result<(), Error> {
     let mut batch = Batch::new();
     ObjectStore::stage_meta(&mut batch, RESTORED_FROM, cluster_id::format(cluster));
@@ -22,7 +23,8 @@ pub(crate) fn save(store: &ObjectStore, cluster: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// Moves that id into the catalog. It needs no vote, since each member declares the same.
+/// Moves the saved id, if there is one, into the catalog. It needs no vote, since each member
+/// declares the same.
 pub(super) fn declare(base: &Base, metadata: &Metadata) -> Result<(), Error> {
     let saved = base.store.meta_get(RESTORED_FROM)?;
     let Some(id) = saved.filter(|_| metadata.catalog.exists()) else {

@@ -1,5 +1,8 @@
-//! The keyspaces with an unfinished restore. Each has a mark in the catalog, whose value is the
-//! [incarnation](crate::base::keyspaces) that the restore writes. So a drop or a clear voids it.
+//! Tracks the keyspaces whose restore from a backup is unfinished.
+//!
+//! Each has a *mark*, a catalog entry whose value is the [incarnation](crate::base::keyspaces) that
+//! the restore writes. An *incarnation* is one numbered life of a keyspace. A drop or a clear
+//! begins the next one, and so voids the mark.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +16,7 @@ use crate::base::keyspaces::Keyspaces;
 pub(crate) struct Restores(Mutex<BTreeMap<String, u64>>);
 
 impl Restores {
-    /// Applies the value of a mark.
+    /// Applies a change of a mark in the catalog. `None` removes the mark.
     pub(super) fn apply(&self, keyspace: &str, value: Option<&str>) {
         let mut marked = self.0.lock();
         match value.and_then(|value| value.parse().ok()) {
@@ -22,7 +25,7 @@ impl Restores {
         };
     }
 
-    /// Returns the names of the keyspaces.
+    /// Returns the names of the keyspaces that are still in their marked incarnation.
     pub(crate) fn unfinished(&self, keyspaces: &Keyspaces) -> Vec<String> {
         let mut marked = self.0.lock().clone();
         marked.retain(|name, incarnation| {

@@ -1,7 +1,10 @@
-//! What a change makes of an entry of the catalog, or why it is refused.
+//! Validates the changes of admin commands. It computes the next value of a catalog entry, or the
+//! reason why the change is refused.
 //!
 //! Nothing here has an effect, so a proposer may ask again whenever it finds a later entry. The
-//! rank of a keyspace's entry is its incarnation: a drop or a clear raises it.
+//! *rank* of an entry counts steps that are never undone, and a higher one wins. The rank of a
+//! keyspace is its *incarnation*, the number of its present life: a drop or a clear raises it. A
+//! *switch* is a setting that turns a feature on for good.
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
@@ -37,7 +40,7 @@ pub(crate) struct Change<'a> {
 /// The earlier changes of a command, which a dry run takes to be in force.
 #[derive(Default)]
 pub(super) struct Assumed<'a> {
-    /// Those of cluster settings.
+    /// The changes of cluster settings.
     pub(super) settings: Vec<Change<'a>>,
     /// The number of keyspaces that they create, less those that they drop.
     pub(super) keyspaces: isize,
@@ -188,6 +191,7 @@ fn fewest_replicas(base: &Base, ordered: Option<usize>) -> usize {
     numbers.min().unwrap_or(REPLICAS_MAX)
 }
 
+/// As `next`, for the entry of a keyspace.
 fn next_keyspace(
     base: &Base,
     assumed: &Assumed<'_>,
@@ -202,6 +206,7 @@ fn next_keyspace(
     let saved = settings_in(entry);
     let before = saved.filter(|settings| settings.dropped.is_none());
 
+    // A discard of late keys and a clear both keep the settings, and give up the late keys.
     let unmarked = KeyspaceEntry {
         keeps_late_keys: false,
         ..stored

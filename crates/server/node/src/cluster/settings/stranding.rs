@@ -1,4 +1,5 @@
-//! Foresees which stored data a command would strand: it stays, but clients cannot use it.
+//! Foresees which stored data a change of keyspace settings would *strand*: the data stays, but
+//! clients cannot use it as before.
 //!
 //! Each [`Obstacle`] mirrors a rule that requests follow. A command strands the data for which
 //! one holds after its [dry run](super::dry_run), and did not hold before.
@@ -21,11 +22,11 @@ use crate::local::admin_error::AdminError;
 /// A setting that keeps clients from some data of a keyspace.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Obstacle {
-    /// Concerns counters, and the numbers in maps.
+    /// The keyspace has a TTL, which refuses additions to counters and to the numbers in maps.
     Ttl,
-    /// Concerns counters, sets and maps that have their expiry from the keyspace.
+    /// The keyspace has no TTL for CRDTs, so writes no longer extend an expiry that it gave them.
     NoCrdtTtl,
-    /// Concerns counters, sets and maps in the keyspace of a Redis database.
+    /// Redis clients cannot use the counters, sets and maps in the keyspace of their database.
     NoRedis,
 }
 
@@ -89,6 +90,8 @@ impl Forecast {
             };
 
             let settings = settings_in(&entry).filter(|of| of.dropped.is_none());
+            // A pending keyspace opens only if it is empty, and a new rank means a drop, a clear or
+            // a replacement.
             let is_pending = settings.is_some_and(|settings| settings.pending);
             if is_pending || entry.rank != metadata.catalog.entry(&name).rank {
                 forecast.emptied.insert(keyspace.to_owned());

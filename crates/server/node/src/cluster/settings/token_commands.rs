@@ -1,6 +1,9 @@
 //! Creates, lists and revokes access tokens.
 //!
-//! Each command declares the [record of the token](super::tokens) without a vote, and confirms it.
+//! A command *declares* the [record of the token](super::tokens), which applies it to this node's
+//! catalog without a vote. It then *confirms* the record, which makes it durable on a majority. A
+//! record without the hash of its secret is a revocation.
+//!
 //! Invariant: a caller learns the secret of a token only after its record is confirmed.
 
 use std::collections::BTreeSet;
@@ -17,6 +20,7 @@ use crate::cluster::catalog::{Proposer, fetch};
 use crate::cluster::migration;
 use crate::local::admin_error::AdminError;
 
+/// Greatest size of a token's record as text. It limits the number of roles.
 const RECORD_BYTES_MAX: usize = 1_024;
 
 /// A new token.
@@ -108,6 +112,7 @@ pub(super) async fn revoke_by(
     id: u64,
     proposer: &mut Proposer<'_>,
 ) -> Result<(), AdminError> {
+    // The token may have been created through another node, so an unknown id is fetched first.
     let is_current = find(metadata, id).is_some() || fetch::catch_up(base, &metadata.catalog).await;
     if !is_current && find(metadata, id).is_none() {
         return Err(AdminError::Precondition(format!(
@@ -123,6 +128,7 @@ pub(super) async fn revoke_by(
 
 /// Returns at most `limit` records, ascending from the id `first` on.
 pub(crate) fn list(base: &Base, metadata: &Metadata, first: u64, limit: usize) -> Vec<TokenRecord> {
+    // Until the data of an earlier release is migrated, the tokens are not in the catalog.
     if let Some(records) = migration::tokens(base, metadata) {
         let from_first = records.into_iter().filter(|record| record.id >= first);
         return from_first.take(limit).collect();

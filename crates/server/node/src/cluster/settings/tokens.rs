@@ -1,5 +1,8 @@
-//! The access tokens in the catalog. They need no vote: each has a random id, and a revocation
-//! outranks all else.
+//! Keeps this node's tables of the access tokens in step with the catalog, and turns a token into
+//! its catalog entry.
+//!
+//! Tokens need no vote. Each has a random id, so creations do not conflict, and a revocation has a
+//! higher *rank*, by which it wins over any other version of the entry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +59,8 @@ impl ClusterTokens {
         xxh3_64(parts.map(u64::to_le_bytes).as_flattened())
     }
 
-    /// Applies the values of entries.
+    /// Applies changed catalog entries, each as the id of a token and its record. `None` removes
+    /// it.
     pub(super) fn apply(&self, cluster: u64, values: Vec<(u64, Option<String>)>) {
         let mut by_id = self.by_id.lock();
         self.version
@@ -112,6 +116,7 @@ impl ClusterTokens {
 /// Returns a token as the catalog has it.
 pub(crate) fn record_of(token: &TokenRecord) -> CatalogRecord {
     let entry = Entry {
+        // A revoked token has no hash, and so gets rank 1.
         rank: token.hash.is_none().into(),
         value: Some(token.to_string()),
         kept_until_s: Some(token.expires_s.saturating_add(KEPT_S)),

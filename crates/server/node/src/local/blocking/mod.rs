@@ -2,10 +2,12 @@
 //!
 //! The thread that polls such work first hands its other tasks to a thread of the blocking pool
 //! ([`block_in_place`]). Unlike a job in a queue, the work may borrow, and ends with the task that
-//! awaits it. Each poll takes one of the few [`turns`] of its [`Duty`], so a slow disk blocks a fixed
-//! number of threads.
+//! awaits it. A *turn* is the right to block one thread, and a [`Duty`] is a class of work. Each
+//! poll takes one of the few [`turns`] of its duty, so a slow disk blocks a fixed number of
+//! threads.
 //!
-//! The loops of the workers take such turns too, but on the threads of a [`pool`].
+//! The loops of the node's background workers take such turns too, but on the threads of a
+//! [`pool`].
 //!
 //! Requests for single keys stay on the worker threads, and [prefetch](super::prefetch) their
 //! records. [`stalls`] has those that must wait for the disk all the same.
@@ -32,10 +34,11 @@ use self::pool::Pool;
 pub(crate) use self::stalls::hook_storage;
 use self::turns::Turns;
 
-/// The store probe, the health checks, the test write for peers, and the follower of gossip.
+/// Number of turns for watchdogs: one each for the store probe, the health checks, the test write
+/// for peers, and the follower of gossip.
 const WATCHDOGS: usize = 4;
 
-/// Work waits only for the turns of its own duty.
+/// A class of blocking work. Work waits only for the turns of its own duty.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Duty {
     /// A client, an operator or another node waits for the result.
@@ -91,7 +94,8 @@ pub(crate) fn worker_threads() -> usize {
     Handle::try_current().map_or(1, |handle| handle.metrics().num_workers())
 }
 
-/// Work runs in place on a runtime with a single thread, and in a simulated node.
+/// Runs the blocking work of one node. Work runs in place on a runtime with a single thread, and in
+/// a simulated node.
 #[derive(Clone)]
 pub(crate) struct Blocking {
     /// Each running job holds a receiver. `None` in a simulated node.
@@ -121,7 +125,8 @@ impl Blocking {
     /// Completes `work`, which may block wherever it likes. Each time that it is woken costs a
     /// switch of threads, and other futures of the same task wait while it blocks.
     ///
-    /// The work may have to wait for its turn, so a check of the view belongs into it.
+    /// The work may have to wait for its turn, and the view of the cluster may change meanwhile. So
+    /// check the view inside the work.
     pub(crate) async fn run_as<F: Future>(&self, duty: Duty, work: F) -> F::Output {
         let _job = self.begin_job();
         let mut work = pin!(work);
@@ -136,6 +141,7 @@ impl Blocking {
                 return work.as_mut().poll(context);
             }
 
+            // The turn lasts for this poll only, so work that waits for something else holds none.
             let _turn = match turns.try_take() {
                 Some(turn) => turn,
                 None => {

@@ -1,4 +1,5 @@
-//! Requests that meet a wait for the disk in the middle of their work.
+//! Limits the threads that are *stalled*: blocked by a request that meets a wait for the disk in
+//! the middle of its work.
 //!
 //! The store announces such a wait, and the thread then hands its other tasks to another one. That
 //! frees the runtime but not the task, which may serve a whole stream of requests. A disk that takes
@@ -18,7 +19,8 @@ use super::{has_turn, has_worker_threads, with_turn};
 /// Writes wait while so many threads are stalled.
 pub(super) const STALLED_MAX: usize = 2;
 
-/// The hook does not know its node, and the nodes of a process share their threads.
+/// Number of stalled threads. It is global: the hook does not know its node, and the nodes of a
+/// process share their threads.
 static STALLED: AtomicUsize = AtomicUsize::new(0);
 static RELIEVED: Notify = Notify::const_new();
 
@@ -33,6 +35,7 @@ pub(super) fn are_too_many() -> bool {
 
 pub(super) async fn until_few() {
     loop {
+        // Created before the check, so that a wake-up in between is not missed.
         let relieved = RELIEVED.notified();
         if !are_too_many() {
             return;

@@ -1,4 +1,5 @@
-//! A limit for the threads that block at the same time.
+//! Limits the number of threads that block at the same time. A *turn* is the right to block one
+//! thread; `Blocking` takes one for each poll of work that reads the disk.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -9,8 +10,9 @@ use tokio::time::timeout;
 /// Longest wait for a free turn whose wake-up went to a future that is not polled.
 const RECHECK_EVERY: Duration = Duration::from_millis(50);
 
-/// Unlike a semaphore, this reserves nothing for a waiter. A worker in quarantine, or a request
-/// whose client does not read, is not polled, and would keep its turn from all others.
+/// A fixed number of turns. Unlike a semaphore, this reserves nothing for a waiter. A worker in
+/// quarantine, or a request whose client does not read, is not polled, and would keep its turn from
+/// all others.
 pub(super) struct Turns {
     free: Semaphore,
     freed: Notify,
@@ -35,6 +37,8 @@ impl Turns {
     pub(super) async fn take(&self) -> Turn<'_> {
         let mut freed = pin!(self.freed.notified());
         loop {
+            // Registered before the attempt, so that a turn that is freed in between wakes this
+            // waiter.
             freed.as_mut().enable();
             if let Some(turn) = self.try_take() {
                 return turn;

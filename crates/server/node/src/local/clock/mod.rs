@@ -1,7 +1,11 @@
 //! The time of day: the clock of the machine, corrected by those of the other members.
 //!
-//! Values are written and hidden by the newest time. What cannot be undone waits for a confirmed
-//! one: the deletion of expired values and of tombstones, and the expiry of hints.
+//! Writes and the hiding of expired values use the present estimate. What cannot be undone waits
+//! for a *confirmed* time, on which most clocks agree: the deletion of expired values and of
+//! tombstones, and the expiry of hints.
+//!
+//! A *leap* is a step of the time by more than a second. No time is confirmed for a while after
+//! one. `planted::is` enables a deliberate bug, in tests only.
 
 #[cfg(test)]
 mod tests;
@@ -123,7 +127,8 @@ impl Clock {
         self.read().time.now_ms
     }
 
-    /// Returns one of the times of each reading, as a clock for other crates.
+    /// Returns a clock for other crates. `of` selects what it shows, such as the estimate or its
+    /// upper bound.
     pub(crate) fn hand(&self, of: fn(ClusterTime) -> u64) -> WallClock {
         let clock = self.clone();
         Arc::new(move || of(clock.read().time))
@@ -192,6 +197,7 @@ impl Clock {
 
         // Decide what the time rests on. Only the reading of a majority is kept for later.
         history.is_outdated = true;
+        // `heard` includes this node's own clock.
         if time.heard == 1 && !is_alone {
             return reading(time, Basis::Unheard);
         }
@@ -207,7 +213,8 @@ impl Clock {
         agreed
     }
 
-    /// Notices how a reading of the majority differs from the one before.
+    /// Keeps a reading of the majority. Holds deletions back if the time has leapt since the last
+    /// one, or was long unchecked.
     fn adopt(&self, history: &mut History, new: Reading) {
         let last = history.agreed.replace(new);
         history.is_outdated = false;
@@ -245,8 +252,8 @@ impl Clock {
         }
     }
 
-    /// Compares the clock of the machine with those in all messages of members, which a node that
-    /// they refuse gets too.
+    /// Compares the clock of the machine with those in the messages of members. This also works for
+    /// a node that the members refuse, since it still gets their messages.
     pub(crate) fn check(&self) -> ClockCheck {
         let ms = self.machine_ms();
         let now = Instant::now().into_std();

@@ -1,4 +1,5 @@
-//! Rules that the limits of single settings cannot express.
+//! Validates a `NodeConfig` by the rules that the limits of single settings cannot express, such as
+//! settings that exclude each other.
 
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::{AddressError, host_port};
@@ -39,6 +40,8 @@ impl Settings for NodeConfig {
             .timeout_max
             .as_secs();
 
+        // Each rule has the setting to blame, the condition that must hold, and the message
+        // otherwise.
         let rules = [
             (
                 "partitions",

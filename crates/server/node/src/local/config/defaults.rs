@@ -1,5 +1,9 @@
 //! Defaults that come from the environment of a process: its machine, its systemd unit, and the
 //! member that it replaces.
+//!
+//! The packaged systemd unit has two state directories: one for a member of a cluster, and one for
+//! a single node. The *origin* of a setting is where its value came from: the default, a file, the
+//! environment or a flag.
 
 use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
@@ -180,7 +184,7 @@ fn last_write(directory: &Path) -> Option<SystemTime> {
     Some(latest.unwrap_or(SystemTime::UNIX_EPOCH))
 }
 
-/// Sees through symbolic links and bind mounts.
+/// Compares inodes, and so sees through symbolic links and bind mounts.
 #[cfg(unix)]
 fn is_same_directory(one: &Path, other: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;

@@ -23,6 +23,7 @@ impl NodeConfig {
     #[doc(hidden)]
     pub fn ineffective(loaded: &Loaded<Self>) -> Vec<String> {
         let config = &loaded.settings;
+        // Each rule has the settings, whether they are without effect, and the end of the warning.
         let rules: [(&[&str], bool, &str); 9] = [
             (
                 &["secret", "secret-file"],

@@ -2,6 +2,10 @@
 //!
 //! An allocation that fails ends the process, and so does a control group that is full. A node on a
 //! network of the caller, as in the simulator, has no [`MemoryLimit`].
+//!
+//! The *index* is the memory in which an engine other than RocksDB keeps all its keys. Memory is
+//! measured every second, and whenever writes have used up their *allowance*, a hundredth of the
+//! limit.
 
 pub(crate) mod shares;
 #[cfg(test)]
@@ -113,6 +117,7 @@ impl MemoryLimit {
         self.state.lock().level >= Level::Full
     }
 
+    /// Fits the memory budget of requests and replies to the present limits.
     pub(crate) fn fit_budget(&self, value_bytes_max: usize) {
         self.system
             .fit_budget(dynamokv_redis::reply_bounds(value_bytes_max));
@@ -130,7 +135,7 @@ impl MemoryLimit {
         }
     }
 
-    /// Enters the result of the last measurement.
+    /// Sets or clears the problems `memory-low` and `memory-full` by the last measurement.
     pub(crate) fn report(&self, problems: &Problems) {
         let State { level, reading } = *self.state.lock();
         let problem = |holds: bool| reading.filter(|_| holds).map(|reading| ("", reading));
@@ -174,6 +179,8 @@ impl MemoryLimit {
         self.allowance.store(allowance as i64, Ordering::Relaxed);
     }
 
+    /// Returns the highest level that `percent` reaches. The level `before`, and those below it,
+    /// hold down to `HYSTERESIS` under their thresholds.
     fn level(&self, percent: u64, before: Level) -> Level {
         let reached = self.thresholds.iter().rfind(|(level, threshold)| {
             percent + if *level <= before { HYSTERESIS } else { 0 } >= *threshold
@@ -202,7 +209,8 @@ impl MemoryLimit {
     }
 }
 
-/// Returns the share in use of what the keys may fill.
+/// Returns the percentage of the limit that is in use. A limit that counts mapped memory is first
+/// lowered by the reserve; see `MAPPED_RESERVE`.
 fn percent(mut reading: Reading, index_bytes: u64) -> u64 {
     if reading.counts_reserved() {
         reading.limit -= index_bytes.min(MAPPED_RESERVE).min(reading.limit / 4);
@@ -210,7 +218,7 @@ fn percent(mut reading: Reading, index_bytes: u64) -> u64 {
     reading.percent()
 }
 
-/// Without a limit, the measurements only look for a new one.
+/// Bytes of writes between two measurements while there is no limit. These only look for a new one.
 const UNLIMITED_ALLOWANCE: u64 = 1 << 30;
 
 impl MemoryGate for MemoryLimit {

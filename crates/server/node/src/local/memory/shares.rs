@@ -85,6 +85,7 @@ impl NodeConfig {
     /// Most threads that read records for requests. Each has a stack and a heap of its own.
     pub(crate) fn read_threads(&self, worker_threads: usize) -> usize {
         let limit_mib = self.memory_limit_mib.filter(|mib| *mib > 0);
+        // One thread for each 128 MiB of the limit.
         let affordable = limit_mib.unwrap_or(usize::MAX) / 128;
         affordable.clamp(2, (2 * worker_threads).clamp(4, 16))
     }

@@ -1,4 +1,5 @@
-//! Counters of client requests.
+//! Counts the requests of clients for the Prometheus metrics: by method and keyspace, by the reason
+//! of a missed quorum, and by key, to find the hottest ones.
 
 use std::fmt;
 use std::time::Duration;
@@ -36,8 +37,8 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// Counts the key of a request, and returns the label for its outcome. A caller without the role
-    /// leaves no names here.
+    /// Counts the key of a request, and returns the label of its keyspace, which `note` needs. The
+    /// names in an unauthorized request are not recorded.
     pub(crate) fn arrived(&self, request: &Request, is_authorized: bool) -> Label {
         let keyspace = request.keyspace();
         let key = &request.key;
@@ -112,6 +113,7 @@ impl Requests {
     }
 }
 
+/// Increments the counter that has the same position in `counts` as `name` has in `names`.
 fn count(names: &[&str], counts: &[Counter], name: &str) {
     let at = names.iter().position(|known| *known == name);
     if let Some(counter) = at.and_then(|at| counts.get(at)) {
@@ -131,6 +133,8 @@ fn quorum_failure(reason: Reason) -> Option<&'static str> {
     }
 }
 
+/// Returns why the answer of a replica did not count towards the quorum; `None` for any other
+/// answer.
 fn missing(kind: &AnswerKind) -> Option<&'static str> {
     match kind {
         AnswerKind::Down => Some("down"),
@@ -153,6 +157,7 @@ const MISSING: [&str; 3] = ["down", "silent", "failed"];
 /// invalid.
 const HOT_BYTES_MAX: usize = dynamokv_storage::KEY_BYTES_MAX + 64;
 
+/// The buckets of the histogram of siblings per read.
 const SIBLINGS: [u64; 9] = [0, 1, 2, 4, 8, 16, 32, 64, 256];
 
 #[cfg(test)]

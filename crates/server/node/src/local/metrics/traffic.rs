@@ -31,7 +31,8 @@ pub(crate) struct Traffic {
     others: Row,
 }
 
-/// Names the counters of a keyspace.
+/// Names the counters of a keyspace by their index in the hash table. `SLOTS` stands for all
+/// others.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Label(u8);
 
@@ -69,6 +70,7 @@ impl Default for Traffic {
 impl Traffic {
     /// Returns the label of a keyspace. Only a valid name gets a new one, and only if it `may_add`.
     pub(crate) fn label(&self, keyspace: &str, may_add: bool) -> Label {
+        // Linear probing. Nothing is ever removed, so an empty slot ends the search.
         let first = xxh3_64(keyspace.as_bytes()) as usize % SLOTS;
         for at in (first..SLOTS).chain(0..first) {
             let row = match self.slots[at].get() {
@@ -81,6 +83,7 @@ impl Traffic {
                 }
                 None => break,
             };
+            // Another thread may just have filled the empty slot with another name.
             if *row.name == *keyspace {
                 return Label(at as u8);
             }
@@ -99,6 +102,7 @@ impl Traffic {
             true => row.writes.inc(),
             false => row.reads.inc(),
         };
+        // These refusals are ordinary answers to a request, and do not count as errors.
         if let Err(failure) = outcome
             && !matches!(
                 failure.reason,
@@ -149,11 +153,12 @@ impl Traffic {
 pub(crate) struct Counts([f64; 23]);
 
 impl Counts {
-    /// Returns these counts, and `factor` times the others.
+    /// Returns `self + factor * other`, number by number.
     pub(crate) fn plus(self, factor: f64, other: Self) -> Self {
         Self(array::from_fn(|at| self.0[at] + factor * other.0[at]))
     }
 
+    /// Returns the counts as rates per second, without the empty buckets at the end.
     pub(crate) fn per(self, seconds: f64) -> pb::Traffic {
         let [reads, writes, errors, durations @ ..] = self.0.map(|count| count / seconds);
         let used = durations.iter().rposition(|rate| *rate > 0.0);

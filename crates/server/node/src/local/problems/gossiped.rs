@@ -10,6 +10,7 @@ use super::Kind;
 /// Gossip key for the problems of a node: names of kinds, separated by commas.
 pub(crate) const KEY_PROBLEMS: &str = "problems";
 
+/// Returns whether the node `id` gossips that it has a problem of this kind.
 pub(crate) fn reports(gossip: &Gossip, id: NodeId, kind: Kind) -> bool {
     let problems = gossip.kv(id, KEY_PROBLEMS).unwrap_or_default();
     problems.split(',').any(|name| name == kind.name())

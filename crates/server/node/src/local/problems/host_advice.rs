@@ -1,4 +1,5 @@
-//! The advice on problems for a program that embeds the node. It has methods, and no command line.
+//! The advice on problems for a program that embeds the node (its *host*). Such a program has
+//! methods, and no command line. A *copy* in these texts is one running instance of it.
 
 use super::Kind;
 

@@ -1,4 +1,8 @@
 //! The problems of this node: what does not work, since when, and what helps.
+//!
+//! Other parts set and clear problems, each by its *kind* and its *subject*, such as the id of a
+//! member. A problem is reported once it has lasted for the *grace time* of its kind. The reports
+//! go to the log, the metrics and `dynamokv status`.
 
 pub(crate) mod gossiped;
 mod host_advice;

@@ -1,9 +1,10 @@
-//! Threads that poll the loops of the workers.
+//! A small pool of threads that poll the loops of the node's background workers, which may block on
+//! the disk. A *job* is one such future.
 //!
-//! A loop is woken every second, and mostly finds nothing to do. On the runtime, each such round
+//! A loop is woken every second, and mostly finds nothing to do. On the runtime, each such poll
 //! would move a worker thread's tasks to another thread. Tokio also uses its spare threads in turn,
-//! so that none of them ever idles for long enough to end. Here the rounds that are due together
-//! run one after the other, and the thread that has worked last is woken first.
+//! so that none of them ever idles for long enough to end. Here the polls that are due together run
+//! one after the other, and the thread that has worked last is woken first.
 //!
 //! A job that is ready never waits for one that blocks, unless all threads are taken: a thread
 //! wakes the next one before it polls a job, if others are left.
@@ -26,7 +27,8 @@ use tokio::sync::oneshot;
 /// A thread ends after this time without work, unless it is the only one.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
-/// Has threads only while it has jobs. Those use the timers, sockets and tasks of `runtime`.
+/// A pool that has threads only while it has jobs. The jobs use the timers, sockets and tasks of
+/// `runtime`.
 pub(super) struct Pool {
     runtime: Handle,
     threads_max: usize,
@@ -115,6 +117,7 @@ impl Pool {
         }
     }
 
+    /// The body of a thread: polls the jobs that are ready, and parks in between.
     fn serve(self: Arc<Self>) {
         let _runtime = self.runtime.enter();
         let pool = Arc::clone(&self);
@@ -177,6 +180,8 @@ struct Job {
     stage: Mutex<Stage>,
 }
 
+/// The state of a job. While it is `Polled`, the thread holds the future, and a wake-up is only
+/// noted.
 enum Stage {
     Waiting(BoxFuture<'static, ()>),
     Ready(BoxFuture<'static, ()>),
@@ -185,7 +190,7 @@ enum Stage {
 }
 
 impl Job {
-    /// Returns whether the job is ready again.
+    /// Polls the work once. Returns whether the job is ready again.
     fn poll(self: &Arc<Self>) -> bool {
         let mut stage = self.stage.lock();
         let Stage::Ready(mut work) = replace(&mut *stage, Stage::Ended) else {
