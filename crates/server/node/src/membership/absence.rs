@@ -4,6 +4,9 @@
 //! gets a grace time: it may only restart, and would lose its transfer. So does a member that is
 //! live but avoided by requests, or whose disk is too full to catch up with its linearizable keys
 //! (registers).
+//!
+//! The *open change* is the membership change in progress; `change_executor` has its stages. A node
+//! is *avoided* while it fails its probes. `planted::is` enables a deliberate bug, in tests only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +35,7 @@ impl Absences {
         let grace = base.config.gossip_interval() * GRACE_INTERVALS;
         let view = base.cluster.view();
         let mut failing_since = self.0.lock();
+        // The map is built anew, so a node that has recovered loses its time.
         let before = std::mem::take(&mut *failing_since);
 
         base.cluster.gossip().with(|gossip| {

@@ -1,5 +1,5 @@
-//! Tells why a request is refused or waits, with the command or method that overrides it. Gossip
-//! knows neither of those, nor the kinds of keys.
+//! Words the messages that tell why a membership request (a join, leave or removal) is refused or
+//! waits. They add the command or method that overrides it, which the gossip crate does not know.
 
 use std::collections::BTreeSet;
 

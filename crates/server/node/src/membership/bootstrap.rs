@@ -10,6 +10,9 @@
 //!
 //! All seeds may have lost their disks, while other members run on. Those keep calling the nodes that
 //! they miss, so the founder listens for a while, and creates nothing after such a call.
+//!
+//! The *founder* is the node that creates the cluster, and a *ring state* is the identity of a
+//! cluster with its ring. `planted::is` enables a deliberate bug, in tests only.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,6 +49,7 @@ pub(crate) struct Bootstrap {
     interval: Duration,
 }
 
+/// A message from a member of a cluster of this name: its sender, and the id of its cluster.
 #[derive(Debug, Clone)]
 struct Call {
     from: String,
@@ -53,10 +57,12 @@ struct Call {
     at: Instant,
 }
 
+/// What the settings make this node do if it knows no cluster.
 #[derive(Debug, PartialEq)]
 enum Plan {
     /// Joins a cluster, or waits.
     Join,
+    /// Creates the cluster at once, since there is no other node to ask.
     AtStart(RingState),
     /// Creates the cluster when all of these addresses have answered that they know none.
     After(Vec<String>, RingState),
@@ -238,6 +244,7 @@ impl Plan {
         }
 
         let ring_state = RingState::bootstrap(
+            // The id of the cluster. 0 stands for no cluster.
             random_seed.rotate_left(32).max(1),
             &config.cluster,
             config.partitions,

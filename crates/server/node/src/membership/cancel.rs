@@ -1,7 +1,9 @@
-//! Withdraws membership requests for an operator, and aborts the open change if it has one of them.
+//! Carries out `dynamokv cancel`: withdraws membership requests, and aborts the *open change* (the
+//! one in progress) if it carries out one of them.
 //!
-//! Both happen in one update of the [ledger](super::decision::ledger). So a request is either
-//! withdrawn or committed, and a withdrawn one is not planned again.
+//! Both happen in one update of the [ledger](super::decision::ledger), the catalog entry with the
+//! decisions on changes. So a request is either withdrawn or committed, and a withdrawn one is not
+//! planned again.
 
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ pub(crate) enum Scope {
     Replicas,
 }
 
+/// A request that can be withdrawn: that of a node, or for another number of replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     Node(NodeId, MembershipRequest),
@@ -32,6 +35,7 @@ pub(crate) enum Request {
     Replicas(usize),
 }
 
+/// What a cancel has done, or would do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cancellation {
     pub(crate) withdrawn: Vec<Request>,
@@ -44,6 +48,7 @@ pub(crate) struct Cancellation {
 impl Scope {
     fn includes(self, request: &Request) -> bool {
         match (self, request) {
+            // A removal cannot be taken back.
             (_, Request::Node(_, MembershipRequest::Remove)) => false,
             (Self::Node(node), Request::Node(of, _)) => node == *of,
             (Self::All, _) | (Self::Replicas, Request::Replicas(_)) => true,
@@ -74,7 +79,8 @@ pub(crate) async fn cancel(
     scope: Scope,
     within: Duration,
 ) -> Result<Cancellation, AdminError> {
-    // Gossip may bring a change sooner than the catalog brings its terms.
+    // Gossip may bring a change sooner than the catalog brings its entry, without which it cannot
+    // be aborted.
     if preview(base, metadata, scope).is_err() {
         metadata.fetch_catalog(base).await;
     }
@@ -216,6 +222,7 @@ fn granted(gossip: &Gossip, open: &Open) -> Vec<Request> {
         .collect()
 }
 
+/// Returns the requests that wait for a later change.
 fn queued(gossip: &Gossip) -> Vec<Request> {
     let ordered = gossip.settings().replicas();
     let replicas =
@@ -226,7 +233,8 @@ fn queued(gossip: &Gossip) -> Vec<Request> {
     nodes.chain(replicas.map(Request::Replicas)).collect()
 }
 
-/// The new N of a joint removal is part of that, and cannot be taken back either.
+/// Returns `false` while a removal also changes N (a *joint removal*). The new N is part of that
+/// removal, and cannot be taken back either.
 fn can_keep_replicas(gossip: &Gossip) -> bool {
     gossip.replicas_of_removal().is_none()
 }

@@ -1,10 +1,14 @@
-//! Lets the catalog choose each membership change, and remember the last ones.
+//! Chooses each membership change by a vote in the catalog, so that rival proposers agree on one.
+//! The catalog also remembers the last changes, for nodes that have missed them.
 //!
 //! The change to ring `n` has the entry `change/<n mod 64>`. Its value is the ring state with that
 //! change open. A proposer keeps a value that begins at its own ring, and replaces any other. That
 //! is an old one: a majority refuses a proposer whose ring is outdated.
 //!
 //! A change that needs a [decision](super::decision) also has its [`Terms`] there, after a space.
+//!
+//! A *ring state* is the cluster's current ring with the change that is *open*, or in progress.
+//! `planted::is` enables a deliberate bug, in tests only.
 //!
 //! Invariant: one change is chosen for each ring.
 
@@ -27,7 +31,8 @@ const SLOTS: u64 = 64;
 /// What the proposer of a change knew, as far as the decision depends on it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Terms {
-    /// The serial of its ledger. The change may grant requests that were withdrawn after that.
+    /// The serial number of the proposer's copy of the ledger, which lists the withdrawn requests.
+    /// The change may grant requests that were withdrawn after that.
     #[prost(uint64, tag = "1")]
     pub(super) serial: u64,
     /// The members that joiners replace.
@@ -106,6 +111,7 @@ fn name(ring: u64) -> String {
     Name::Change((ring + 1) % SLOTS).to_string()
 }
 
+/// Decodes one of the base64 words of an entry: 0 is the ring state, and 1 the terms.
 fn part_of(entry: &Entry, index: usize) -> Option<Vec<u8>> {
     STANDARD
         .decode(entry.value.as_ref()?.split(' ').nth(index)?)

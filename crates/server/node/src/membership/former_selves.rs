@@ -23,15 +23,18 @@ use crate::{Error, NodeConfig};
 const KEY_FORMER_SELVES: &str = "twins";
 /// Keeps the value within the limit of gossip.
 const OPINIONS_MAX: usize = 128;
-/// The member has the node's address, but is not certainly its former self.
+/// The opinion that a member has the node's address, but is not certainly its former self.
 const ADDRESS: &str = "address";
+/// The opinion that a member is the node's former self, without a consent to replace it.
 const FORMER_SELF: &str = "former-self";
+/// The opinion that the node may replace its former self.
 const CONSENT: &str = "consent";
 
 /// Why this node is not admitted.
 pub(crate) struct Waiting {
     pub(crate) former_self: NodeId,
-    /// What keeps it from replacing the former self; `None` if it asks for that.
+    /// What keeps it from replacing the former self; `None` if it asks for that, and empty if its
+    /// settings do not tell it to.
     pub(crate) obstacle: Option<String>,
 }
 

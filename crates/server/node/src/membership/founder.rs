@@ -1,4 +1,5 @@
-//! Lets equal nodes without a cluster agree on the one that creates it.
+//! Lets equal nodes without a cluster agree on the *founder*, the one that creates it. `bootstrap`
+//! uses this if the setting `expect` gives the number of nodes.
 //!
 //! 1. The live node with the lowest id gossips a *candidacy*: its id, and a number that it never
 //!    uses again.
@@ -25,6 +26,8 @@ pub(super) fn support(gossip: &mut Gossip, is_gone: impl Fn(&Gossip, NodeId) -> 
     let takes_part = |id: &NodeId| *id == me || gossip.kv(*id, KEY_FOUNDER).is_some();
     let lowest = gossip.live().find(takes_part).unwrap_or(me);
 
+    // This node keeps its own candidacy while it has the lowest id, and its support for another one
+    // until that is given up or its node is gone.
     let is_bound = candidate(gossip).is_some_and(|id| match id == me {
         true => lowest == me,
         false => candidacy_of(gossip, id) == gossip.kv(me, KEY_FOUNDER) && !is_gone(gossip, id),
@@ -54,6 +57,7 @@ pub(super) fn supporters(gossip: &Gossip) -> BTreeSet<NodeId> {
     gossip.live().filter(agrees).collect()
 }
 
+/// Returns the candidacy of a node, if it supports itself.
 fn candidacy_of(gossip: &Gossip, id: NodeId) -> Option<&str> {
     let supported = gossip.kv(id, KEY_FOUNDER);
     supported.filter(|supported| named_in(supported) == Some(id))

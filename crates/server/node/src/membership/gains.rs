@@ -1,6 +1,10 @@
 //! Finds the partitions that this node *gains*, which means that it becomes a replica of them, and
 //! the nodes to copy them from. It gains them by the open membership change, or by changes that it
 //! has missed.
+//!
+//! The *open* change is the one in progress. A node is *absent* if changes go on without it (see
+//! `absence`), and a *register* is a linearizable key. `planted::is` enables a deliberate bug, in
+//! tests only.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -119,6 +123,7 @@ pub(super) fn with_sources(
     };
 
     let near_sources = base.cluster.near_sources();
+    // Begin with sources in this node's zone. The others then send only what differs.
     let prefer_near = |gain: GainedPartition| {
         let mut near = current.owners_of(gain.partition()).to_vec();
         let is_near = |id: &NodeId| view.shares_zone(*id);

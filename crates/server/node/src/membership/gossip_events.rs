@@ -1,5 +1,8 @@
-//! Handles gossip events: refreshes the view, logs what operators should know, and stops the node
-//! if it must not continue.
+//! Handles gossip events: refreshes the *view* of the cluster by which requests are routed, logs
+//! what operators should know, and stops the node if it must not continue.
+//!
+//! The *generation* of a node grows at each start. If the cluster has seen a later one, this node's
+//! disk is stale, which `quarantine` handles.
 
 use dynamokv_coordinator::Membership;
 use dynamokv_gossip::{Event, Gossip, Refusal, Status};
@@ -40,6 +43,7 @@ pub(crate) async fn run(
             }
             Err(RecvError::Closed) => return Err(Error::Stopped),
         }
+        // One refresh covers a whole burst of events.
         if events.is_empty() {
             base.cluster.refresh();
         }

@@ -42,7 +42,7 @@ pub(super) async fn inherit(base: &Base) -> Result<(), Error> {
     }
 }
 
-/// Takes the place of a dead member, and then asks to replace it.
+/// Takes over the weight and zone of a dead member, and then asks to replace it.
 pub(super) async fn replace(base: &Base, dead: NodeId) -> Result<(), Error> {
     let gossip = base.cluster.gossip();
 

@@ -10,6 +10,9 @@
 //! A member that finds a key withdraws the creation. [`Participants`] says which members are
 //! skipped because they are away. What only they have becomes the *late keys* of the keyspace.
 //!
+//! A keyspace is *pending* while it is being created. An *incarnation* is one numbered life of a
+//! keyspace, whose data is apart from that of the others.
+//!
 //! Invariant: a keyspace opens without keys. The second search begins after all members refuse
 //! writes; if a member is skipped, the keyspace opens in an incarnation that has never had a write.
 
@@ -58,6 +61,7 @@ pub(crate) async fn run(
     loop {
         if !base.keyspaces.has_pending() {
             *metadata.creations.lock() = Default::default();
+            // With nothing to create, the pause is the longest one.
             looks = u32::MAX;
         } else if metadata.catalog.exists() {
             step(base, metadata, registers, worker).await?;

@@ -1,5 +1,5 @@
 //! Deletes the data of the [incarnations](crate::base::keyspaces) of keyspaces that a drop, a clear
-//! or a discard has ended.
+//! or a discard of late keys has ended. An *incarnation* is one numbered life of a keyspace.
 //!
 //! Nothing waits for this: no request reads such data, and no member takes it from another one.
 //! A write that began before the command can still store its own copy until its timeout ends, so a
@@ -19,7 +19,8 @@ use crate::base::workers::{Ended, Worker};
 use crate::cluster::settings::Metadata;
 use crate::registers::{Registers, local};
 
-/// The number of ended incarnations, of all keyspaces together, that have had both passes.
+/// Key in the store's metadata for the number of ended incarnations, of all keyspaces together,
+/// that have had both passes.
 const PURGED: &str = "catalog/purged";
 /// Records read in one step.
 const STEP_RECORDS: usize = 512;

@@ -1,4 +1,4 @@
-//! Decides which weight and zone a node requests at its start.
+//! Decides which weight and zone, together its *place*, a node requests at its start.
 //!
 //! Changed settings move a member without the preview of `dynamokv set-place`. So the two changes
 //! that are mostly mistakes, and that move the most data, are left to that command: a zone that no
@@ -26,6 +26,7 @@ impl Place {
         saved: &SavedMembership,
     ) -> Result<Self, Error> {
         let configured = WeightAndZone::configured(config);
+        // The place that an operator has ordered with `dynamokv set-place`, if any.
         let ordered = saved_state::load_ordered_place(store)?;
         let wanted = ordered.as_ref().map(|it| it.given(&configured));
         let wanted = wanted.unwrap_or(configured);

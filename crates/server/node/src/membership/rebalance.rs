@@ -1,4 +1,5 @@
-//! Data movement during and after a membership change, by `dynamokv_handoff::repair`.
+//! Moves data during and after a membership change. `dynamokv_handoff::repair` does the copying;
+//! this module runs it, and shows its progress to operators.
 //!
 //! A new owner [streams its partitions in](Streaming) from the previous owners, before it enters
 //! the stage *streamed*. When the change has finished, each node sends data that it no longer owns
@@ -63,7 +64,8 @@ impl Streaming {
     }
 }
 
-/// Ends a cancelled transfer too, since `--wait` waits for all that are running.
+/// Marks the shown transfer as ended when it is dropped. That covers a cancelled one too, since
+/// `--wait` waits for all that are running.
 struct Running<'a>(&'a Streaming);
 
 impl Drop for Running<'_> {
@@ -87,6 +89,7 @@ pub(crate) async fn clean_up(
     let cluster = &registers.cluster;
     let cleanup = Cleanup::new(repair);
     let mut changes = cluster.changes();
+    // The number of the ring (`view.fence.number`) for which the last pass ran.
     let mut done_for = None;
 
     loop {
@@ -122,8 +125,8 @@ pub(crate) async fn clean_up(
     }
 }
 
-/// Releases the unowned registers, and hands over the unowned objects. Returns whether anything
-/// must stay until a change has ended.
+/// Releases the unowned linearizable keys (registers), and hands over the unowned objects. Returns
+/// whether anything must stay until a change has ended.
 async fn pass(cleanup: &Cleanup<'_>, registers: &Registers, view: &View) -> Result<bool, Error> {
     let is_partial = match view.next {
         Some(_) => Ok(true),

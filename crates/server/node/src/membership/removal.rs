@@ -1,5 +1,8 @@
-//! Requests the removal of a dead node: for an operator, for a host, or for
+//! Requests the removal of a dead node: for an operator, for a program that embeds the node, or for
 //! [`auto_removal`](super::auto_removal).
+//!
+//! The request is gossiped and saved, and a later membership change carries it out. `planted::is`
+//! enables a deliberate bug, in tests only.
 
 use dynamokv_gossip::Gossip;
 use dynamokv_ring::NodeId;
@@ -53,7 +56,8 @@ impl Removal<'_> {
         self.save(&earlier).await
     }
 
-    /// See [`cancel::before_removal`]. A removal that overrides the majority needs no vote.
+    /// Takes the node out of the open change if it only joins there; see
+    /// [`cancel::before_removal`]. A removal that overrides the majority needs no vote.
     pub(crate) async fn end_join(&self, node: NodeId) -> Result<bool, AdminError> {
         match cancel::before_removal(self.registers, &self.registers.metadata, node).await {
             Err(error) if !self.without_majority => Err(AdminError::Unknown(format!(

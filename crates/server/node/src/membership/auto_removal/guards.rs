@@ -2,13 +2,16 @@
 //!
 //! Silence cannot tell a dead member from one that is cut off. The *platform's word* can: its name
 //! for all nodes no longer lists the member, or another node runs at the member's address.
+//!
+//! A member is *silent* if it is down, and has no new heartbeat. `planted::is` enables a deliberate
+//! bug, in tests only.
 
 use std::collections::BTreeSet;
 
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted;
 
-/// What a member knows in one round.
+/// What this node knows at one check, of which there is one in each gossip interval.
 pub(super) struct Situation {
     /// The members that are or may be silent, and whose removal was not requested yet.
     pub(super) silent: BTreeSet<NodeId>,
@@ -43,12 +46,13 @@ pub(super) enum Permission {
 /// Why a member stays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    /// Silence does not suffice.
+    /// Silence does not suffice, and the platform has not confirmed that the member is gone.
     NoWord,
     Loss(Loss),
 }
 
 impl Situation {
+    /// Returns how `member` may be removed, or why it must stay.
     pub(super) fn judge(&self, member: NodeId) -> Result<Permission, Obstacle> {
         let is_ignored = match self.loss {
             Some(Loss::Members) => planted::is("minority-removes"),
@@ -59,6 +63,7 @@ impl Situation {
         match self.loss {
             Some(_) if is_ignored => Ok(Permission::WithoutMajority),
             Some(loss) if !self.accepts_loss => Err(Obstacle::Loss(loss)),
+            // A majority is given up only if the platform confirms the loss of every silent member.
             Some(_) if self.silent.is_subset(&self.gone) => Ok(Permission::WithoutMajority),
             None if self.gone.contains(&member) || self.silence_suffices() => Ok(Permission::Plain),
             _ => Err(Obstacle::NoWord),

@@ -1,6 +1,7 @@
 //! Removes the members that will not return, if `remove-after-s` is set.
 //!
-//! Each member does this by itself, in every gossip interval:
+//! The *platform*, such as Kubernetes, runs the nodes, and its *word* is the DNS answer that lists
+//! them. Each member takes these steps by itself, in one *round* per gossip interval:
 //!
 //! 1. It notes the [`silences`]. A member is *silent* if it is down, and has no new heartbeat.
 //! 2. It asks the platform for its [`word`] on them, and the [`guards`] judge each one.
@@ -10,6 +11,8 @@
 //!
 //! A member that was removed in error [rejoins](crate::recovery::rejoin) with its data. A new node
 //! is not ready before the members that it replaces are removed, so a rolling update waits for that.
+//!
+//! `planted::is` enables a deliberate bug, in tests only.
 //!
 //! Invariant: no removal costs a write that a live node holds, unless the settings accept that for
 //! linearizable keys.

@@ -1,4 +1,7 @@
-//! Follows the heartbeats of the members, round by round.
+//! Follows the heartbeats of the members for automatic removal, in one *round* per gossip interval.
+//!
+//! A member is *silent* if it is down and its heartbeats have stopped. It is *doubted* as soon as
+//! they have stopped, even if it still counts as live.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

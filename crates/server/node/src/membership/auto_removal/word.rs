@@ -1,5 +1,8 @@
 //! Asks the platform, such as Kubernetes, which members it no longer runs. The platform has a DNS
 //! name that lists all nodes, and its answer is called its *word*.
+//!
+//! Automatic removal uses the word to tell a dead member from one that is only cut off.
+//! `planted::is` enables a deliberate bug, in tests only.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +25,7 @@ pub(super) enum Word {
 }
 
 impl Word {
+    /// Resolves the platform's name, and compares its addresses with those of `members`.
     pub(super) async fn ask(base: &Base, seeds: &Seeds, members: &BTreeSet<NodeId>) -> Self {
         let Some(name) = base.config.platform_name() else {
             return Self::None;
@@ -30,6 +34,7 @@ impl Word {
         let mut nodes = members.clone();
         nodes.insert(base.me);
         match omitted(base, seeds, name, &nodes).await {
+            // A list that lacks this very node is incomplete.
             Ok(omitted) if omitted.contains(&base.me) && !planted::is("partial-list-trusted") => {
                 Self::None
             }
@@ -43,6 +48,7 @@ impl Word {
 
     /// Returns those of the `silent` members that the platform has given up.
     pub(super) fn gone(&self, gossip: &Gossip, silent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        // A member is also gone if a live node has taken over its address.
         let live = BTreeSet::from_iter(gossip.live().filter_map(|id| gossip.address_of(id)));
         let is_displaced = |id: &NodeId| {
             gossip
@@ -60,7 +66,7 @@ impl Word {
         gone
     }
 
-    /// Describes why it does not confirm that a silent member is gone.
+    /// Describes why this word does not confirm that a silent member is gone.
     pub(super) fn lack(&self, name: Option<&str>) -> String {
         match (self, name) {
             (Self::Failed(failure), _) => failure.clone(),

@@ -1,4 +1,5 @@
-//! The stage `Streamed` on a full disk.
+//! Takes a node with a full disk through `Streamed`, the stage of a membership change in which it
+//! copies the partitions that it gains.
 //!
 //! A join also moves a few partitions between old members. Those get free space only when the join
 //! has finished, so a member that the change [relieves](gains::is_relieved) must not hold it up:
@@ -8,6 +9,9 @@
 //! 2. If they still wait after the grace time, it copies the partitions into its reserve.
 //!
 //! Any full node gossips how much its disk lacks, for the operator.
+//!
+//! The *reserve* is disk space that ordinary writes may not use. `planted::is` enables a deliberate
+//! bug, in tests only.
 
 use std::future::pending;
 
@@ -96,7 +100,7 @@ impl ChangeExecutor {
         self.catch_up_with_catalog().await;
         registers::catch_up::with_kept_partitions(&self.registers).await;
 
-        // With the seal, this node refuses the same senders as at `Streamed`.
+        // Sealing a stage refuses the senders that are behind it, here the same as at `Streamed`.
         let stage = Stage::Double;
         self.base.cluster.seal(StageMark { change, stage });
         if !planted::is("full-receiver-awaited") {
@@ -118,6 +122,7 @@ impl ChangeExecutor {
         pending().await
     }
 
+    /// Keeps gossiping by how many bytes the disk must grow.
     async fn tell_shortfall(&self, ring_state: &RingState, is_relieved: bool) -> ! {
         let base = &self.base;
         if is_relieved {
@@ -167,7 +172,8 @@ impl ChangeExecutor {
         let copied = on_disk(progress.items, progress.bytes) / progress.complete.max(1) as u64;
         let each = if sampled > 0 { sampled } else { copied };
 
-        // Registers follow the transfer, so a complete one leaves all of them to come.
+        // Linearizable keys are copied after the transfer, so a complete transfer still leaves
+        // those of all partitions to come.
         let left = match gained.saturating_sub(progress.complete) {
             0 => gained,
             left => left,

@@ -1,7 +1,12 @@
 //! Brings a node up to date that membership changes have left behind, since it was absent or its
 //! disk is old. It skips their stages, and refills what it should have streamed.
 //!
-//! Invariant: such partitions are marked before any request sees this node as their owner.
+//! The parent module lists the stages. A *register* is a linearizable key. A *voter* counts in its
+//! quorums, and a *learner* must catch up first. `planted::is` enables a deliberate bug, in tests
+//! only.
+//!
+//! Invariant: such partitions are marked for a refill before any request sees this node as their
+//! owner.
 
 use std::collections::BTreeSet;
 
@@ -79,6 +84,7 @@ impl ChangeExecutor {
         let mut complete = saved.clone();
         let number = saved.current.number + 1;
         let next = choice::ring(&self.metadata.catalog, now, number);
+        // An aborted change leaves the old members under the next ring number.
         let unchanged = RingMembers {
             number,
             ..saved.current.clone()
@@ -136,8 +142,8 @@ impl ChangeExecutor {
         }
 
         // Enter the stage as usual: route by it, drain older requests, save it, gossip it. The
-        // others may have sealed the next stage, and refuse this node until it gets there. So the
-        // two stages before a seal leave the draining to that one.
+        // others may have sealed the next stage, which means that they refuse this node until it
+        // gets there. So the two stages before a seal leave the draining to that one.
         self.progress.resume(lost);
         if matches!(lost.stage, Stage::Announced | Stage::Streamed) {
             self.base.cluster.act_on(Some(lost));
@@ -170,6 +176,8 @@ impl ChangeExecutor {
         }
     }
 
+    /// Returns the stage of the open change that the others take for granted, if this node is
+    /// behind it.
     pub(super) fn lost_stage(&self, gossip: &Gossip) -> Option<StageMark> {
         self.progress
             .lost_stage(gossip.ring_state()?, &gossip.change_view())

@@ -14,6 +14,9 @@
 //! the [`proposal`] of the next change, and catches up if this node is [`late`]. The *ring state* is
 //! the cluster's identity, its current ring and the open change.
 //!
+//! The *open change* is the one in progress, and a *mark* is a stage with the id of its change. To
+//! *seal* a stage is to refuse the senders that are behind it. A *register* is a linearizable key.
+//!
 //! Invariant: a stage is gossiped only after its work is done, the requests that were routed by the
 //! earlier rules have ended, and the stage is durable. So the nodes that are present are at most one
 //! stage apart, also after a crash, and each writes to the ring from which any other reads.

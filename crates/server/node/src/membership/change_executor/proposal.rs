@@ -1,6 +1,8 @@
 //! Proposes the next membership change, if this node is the present member with the lowest id.
 //!
-//! The catalog makes the [`choice`] between rivals.
+//! If several nodes propose, a vote in the catalog makes the [`choice`]. The *ledger* is the
+//! catalog entry with the decisions on earlier changes, and the *terms* of a proposal record what
+//! its proposer knew. The parent module lists the stages that follow.
 
 use dynamokv_gossip::{Change, Gossip, RingState};
 
@@ -53,7 +55,8 @@ impl ChangeExecutor {
         Ok(true)
     }
 
-    /// Gives the setting `replicas` the value of a joint removal.
+    /// Gives the setting `replicas` the value of a *joint removal*, which removes members and
+    /// changes N in one step.
     async fn set_replicas(&self, replicas: usize) {
         let next = |entry: &Entry| {
             Ok(Some(Next {

@@ -1,5 +1,5 @@
-//! The work of the stage `Streamed`: this node copies the partitions that it gains, and then catches
-//! up with the catalog and the registers.
+//! Does the work of `Streamed`, a stage of a membership change: this node copies the partitions
+//! that it gains, and then catches up with the catalog and the linearizable keys (*registers*).
 
 use dynamokv_gossip::{ChangeId, RingState};
 
@@ -10,7 +10,8 @@ use crate::membership::gains::{self, Unreadable};
 use crate::registers;
 
 impl ChangeExecutor {
-    /// Returns `false` if the work was interrupted, and must be planned again.
+    /// Does the work of the stage. Returns `false` if it was interrupted, and must be planned
+    /// again: the change has moved on, the disk has become full, or the removed nodes have changed.
     pub(super) async fn stream(
         &self,
         ring_state: &RingState,
@@ -57,7 +58,8 @@ impl ChangeExecutor {
         Ok(())
     }
 
-    /// Chooses the sources anew whenever a node goes or returns. What was copied is kept.
+    /// Copies the gained partitions. Chooses the sources anew whenever a node goes or returns. What
+    /// was copied is kept.
     async fn copy_partitions(&self, ring_state: &RingState, change: ChangeId) -> Result<(), Error> {
         let base = &self.base;
         loop {
@@ -71,12 +73,13 @@ impl ChangeExecutor {
         }
     }
 
-    /// Every node catches up. Otherwise a majority of the next ring could lack an entry that a
-    /// majority of the current one has confirmed.
+    /// Retries until this node has the whole catalog. Every node does this. Otherwise a majority of
+    /// the next ring could lack an entry that a majority of the current one has confirmed.
     pub(super) async fn catch_up_with_catalog(&self) {
         loop {
-            // The fence changes if the catalog brings the switch `absent-members`. The members have
-            // then not checked that they are valid sources.
+            // The fence, with which requests state what their sender knows of the cluster, changes
+            // if the catalog brings the switch `absent-members`. The members have then not checked
+            // that they are valid sources.
             let fence = self.base.cluster.fence();
             let caught_up = settings::catch_up(&self.base, &self.metadata).await;
             if matches!(caught_up, Ok(true)) && self.base.cluster.fence() == fence {

@@ -2,7 +2,10 @@
 //! if it is removed, stays silent, or keeps restarting during its change.
 //!
 //! Gossip is not enough: a node behind a firewall gossips, but takes no writes. Each member calls
-//! by itself, so that any of them can take the lead.
+//! by itself, so that any of them can become the one that proposes changes.
+//!
+//! A change with a lost joiner is aborted. That joiner is then on *probation*: it must answer for
+//! some time before it is planned into a change again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,6 +46,7 @@ struct Record {
     /// Since when `answers` has had its value. A restart ends a time of answers too.
     since: Instant,
     next_call: Instant,
+    /// The joiner's generation in gossip, which grows at each of its starts.
     generation: Option<u64>,
     /// The change in which `restarts` were counted.
     change: Option<ChangeId>,
@@ -169,6 +173,7 @@ impl Joiners {
             true => record.restarts + u32::from(has_restarted),
             false => 0,
         };
+        // A joiner that does not answer is called four times as often.
         record.next_call = now + base.config.gossip_interval() / if answers { 1 } else { 4 };
         record.answers = answers;
         record.generation = generation;

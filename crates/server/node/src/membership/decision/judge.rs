@@ -4,6 +4,9 @@
 //! The *leader* is the member that proposes changes, and it also proposes the decisions. Any other
 //! node proposes a commit that is overdue. Only the leader gives up on a joining node, so one bad
 //! link elsewhere aborts nothing.
+//!
+//! The decisions are kept in the *ledger*, an entry of the catalog; the parent module has the
+//! protocol. `planted::is` enables a deliberate bug, in tests only.
 
 use std::sync::Arc;
 
@@ -103,6 +106,8 @@ impl Judge {
         }
     }
 
+    /// Proposes the commit or the abort, if one is due. `streamed_since` is the time since which
+    /// only the commit has kept this node from the next stage.
     async fn propose_decision(
         &self,
         open: &Open,
@@ -150,6 +155,7 @@ impl Judge {
     }
 }
 
+/// Returns whether the change needs a decision, as one with terms does, and has none yet.
 fn is_undecided(open: &Open, ledger: &Ledger) -> bool {
     open.terms.is_some() && open.decision(ledger).is_none()
 }

@@ -27,6 +27,7 @@ pub(crate) struct Ledger {
     /// The last withdrawal of each node, the oldest first.
     #[prost(message, repeated, tag = "3")]
     pub(crate) withdrawals: Vec<Withdrawal>,
+    /// The last withdrawal of a change of the number of replicas.
     #[prost(message, optional, tag = "4")]
     pub(crate) replicas: Option<WithdrawnReplicas>,
     /// The removed members whose replacement has failed.
@@ -34,6 +35,7 @@ pub(crate) struct Ledger {
     pub(crate) vacant: Vec<u64>,
 }
 
+/// The commit or the abort of one membership change.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Decision {
     /// The number of the change.
@@ -57,7 +59,7 @@ pub(crate) struct Withdrawal {
     /// The serial of the ledger that has added it.
     #[prost(uint64, tag = "2")]
     pub(crate) serial: u64,
-    /// The number of the first ring that has the place to which the node returns.
+    /// The number of the first ring that has the weight and zone to which the node returns.
     #[prost(uint64, tag = "3")]
     pub(crate) ring: u64,
 }
@@ -109,6 +111,7 @@ impl Ledger {
         push_within(&mut self.withdrawals, withdrawal, WITHDRAWALS_MAX);
     }
 
+    /// Records that the replacement of a removed member has failed.
     pub(crate) fn vacate(&mut self, member: NodeId) {
         if !self.vacant.contains(&member.0) {
             self.vacant.push(member.0);
@@ -124,6 +127,7 @@ impl Ledger {
     }
 }
 
+/// Appends an item, and drops the oldest ones beyond `limit`.
 fn push_within<T>(list: &mut Vec<T>, item: T, limit: usize) {
     list.push(item);
     list.drain(..list.len().saturating_sub(limit));

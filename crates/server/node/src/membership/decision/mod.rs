@@ -8,6 +8,9 @@
 //! 4. After an abort, the old members are the ring with the number of the change. The requests
 //!    that remain are planned anew, except for each [`withdrawal`].
 //!
+//! The *ledger* is the catalog entry with the decisions, and a *joiner* a node that only the next
+//! ring has. `planted::is` enables a deliberate bug, in tests only.
+//!
 //! Invariant: a change gets one decision, and until it is committed the old ring has every write.
 
 pub(crate) mod joiners;
@@ -29,7 +32,7 @@ use crate::cluster::settings::names::Name;
 use crate::local::admin_error::AdminError;
 use crate::membership::choice::{self, Terms};
 
-/// The open change.
+/// The membership change that is in progress.
 pub(super) struct Open {
     pub(super) current: RingMembers,
     pub(super) change: Change,
@@ -39,11 +42,13 @@ pub(super) struct Open {
     fingerprint: u64,
 }
 
-/// Why a change cannot be aborted.
+/// Why a change can only go forward, and cannot be aborted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Forward {
     Committed,
+    /// It began before the cluster had switched decisions on.
     BeforeSwitch,
+    /// Removals have left some keys without a majority of their old replicas.
     LostMajority,
 }
 

@@ -2,8 +2,11 @@
 //!
 //! A request is a part of the node's state: its status, weight and zone. The node may be down when
 //! the request is cancelled, so the planner ignores that state until the node gossips the serial
-//! number that the [ledger](super::ledger) gave the withdrawal. A member returns to its place in
-//! the ring, and a joiner leaves.
+//! number that the [ledger](super::ledger) gave the withdrawal. A member returns to the weight and
+//! zone that it has in the ring, and a node that was joining leaves.
+//!
+//! The ledger is the catalog entry that lists the withdrawals. `planted::is` enables a deliberate
+//! bug, in tests only.
 //!
 //! Invariant: the serial is saved with the reverted request, so no later request is taken back.
 
@@ -72,6 +75,7 @@ pub(crate) async fn apply<'a>(
     };
 
     let failed = |error: Error| AdminError::Failed(error.to_string());
+    // After a restart the request may be reverted already, and only gossip lacks the serial.
     if saved_state::load_withdrawn(&base.store).map_err(failed)? != Some(serial) {
         super::follow(base, &metadata.catalog);
         let number = gossip.with(|gossip| Some(gossip.ring_state()?.current.number));
@@ -93,6 +97,7 @@ pub(crate) async fn apply<'a>(
     Ok(alone)
 }
 
+/// Resets this node's status, weight and zone, and saves them with the serial of the withdrawal.
 async fn revert(base: &Base, serial: u64) -> Result<(), Error> {
     // Gossip comes first: the executor of changes would save an old status again.
     let place = base.cluster.gossip().with(|gossip| {
