@@ -1,4 +1,4 @@
-//! The request that a node runs.
+//! `Call` is a client's request after `parse` has checked its form: what the node then runs.
 
 use dynamokv_api::{DeleteKey, Method};
 use dynamokv_coordinator::{GetRequest, Options};
@@ -89,7 +89,8 @@ impl Call {
         }
     }
 
-    /// Directs the call to another incarnation of its keyspace.
+    /// Directs the call to another incarnation of its keyspace. An incarnation is one numbered life
+    /// of a keyspace, which a drop or a clear ends.
     pub fn move_to(&mut self, keyspace: Keyspace) {
         let key = match self {
             Self::Get(get) => &mut get.key,
@@ -122,7 +123,8 @@ impl Call {
         }
     }
 
-    /// Returns whether the deadline holds in every keyspace.
+    /// Returns whether the call first reads what it removes or replaces, as the delete of a range
+    /// does. The deadline of such a call holds in every kind of keyspace.
     #[inline]
     pub fn removes_what_it_reads(&self) -> bool {
         match self {

@@ -43,6 +43,7 @@ impl CrdtCall {
 
         let longest = crdt.action.names().iter().map(|name| name.len()).max();
         let bytes = key.key().len() + longest.unwrap_or(0);
+        // The prefix and the letter of the type count towards the length of the stored key.
         let limit = KEY_BYTES_MAX - SORT_PREFIX.len() - 1;
         if bytes > limit {
             let message =
@@ -95,7 +96,8 @@ pub fn range_of(kind: Kind, from: &[u8]) -> ItemRange {
     }
 }
 
-/// Returns the range of all items that make up the counter, set or map of a key.
+/// Returns the range of all items that make up the counter, set or map of a key: its elements, and
+/// the *lifetime*, which is the item with the expiry of the whole key.
 pub fn lifetime_and_elements() -> ItemRange {
     ItemRange {
         from: Bytes::from_static(SORT_PREFIX),

@@ -1,8 +1,9 @@
 //! The cursor of a listing: an encoded key of the listed keyspace.
 //!
 //! The keys of all keyspaces lie mixed on the ring, so a scan usually stops at a key that the
-//! caller may not read. Its token must stay hidden too, because a short key can be guessed from it.
-//! The cursor is therefore a key that the caller was given, or a made-up key at a round token.
+//! caller may not read. Its *token*, the hash that is its position on the ring, must stay hidden
+//! too, because a short key can be guessed from it. The cursor is therefore a key that the caller
+//! was given, or a made-up key at a token whose lower bits are zero.
 
 use bytes::Bytes;
 use dynamokv_api::ListKeys;
@@ -32,6 +33,7 @@ pub(crate) fn decode(cursor: &Bytes, listed: &Keyspace) -> Result<Option<ObjectK
     if cursor.is_empty() {
         return Ok(None);
     }
+    // The caller may give a token in place of a key, as `SCAN` of Redis does.
     if let Some(Ok(token)) = cursor
         .strip_prefix(ListKeys::TOKEN_PREFIX)
         .map(TryInto::try_into)

@@ -1,4 +1,5 @@
-//! Lists one page of the keys of a keyspace.
+//! Lists one page of the keys of a keyspace. Keys come in the order of their *tokens*, the hashes
+//! that place them on the ring. One *scan* may find few or none, so a page can take several.
 
 use std::time::Duration;
 
@@ -80,8 +81,8 @@ impl Listing {
             {
                 break Some(next);
             }
-            // At owners of 0.1.1, other keys count towards the limit of a scan, so a small one may
-            // find none.
+            // At replicas that run release 0.1.1, other keys count towards the limit of a scan, so
+            // a small one may find none.
             after = Some(end);
             scan_limit = PAGE_KEYS;
         };
@@ -89,7 +90,9 @@ impl Listing {
     }
 }
 
+/// Greatest number of keys that one scan asks for.
 const PAGE_KEYS: usize = 1_000;
+/// After so many scans, a page that began at a token is sent even if it is empty.
 const SCANS_FROM_TOKEN_MAX: usize = 2;
 /// After so many scans, or this time, a page is sent as soon as it has a key.
 const SCANS_MAX: usize = 10;

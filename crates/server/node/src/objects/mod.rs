@@ -3,6 +3,9 @@
 //! `parse` checks a `Request` of `dynamokv-api`, opens its context, and returns the `Call` that
 //! a node runs. A `Responder` turns the `Reply` into a `Response`: it seals the context, and
 //! cuts the values into pages.
+//!
+//! A client holds a context as an opaque token that is valid for one key. To *seal* a context is to
+//! make that token, and to *open* it is to check and decode it.
 
 mod call;
 pub mod crdt;

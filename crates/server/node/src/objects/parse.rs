@@ -1,4 +1,5 @@
-//! Checks the form of a request.
+//! Checks the form of a client's request, and turns it into the `Call` that the node runs. Nothing
+//! here reads the store or the settings of a keyspace.
 
 use std::time::Duration;
 
@@ -118,6 +119,7 @@ fn unknown_operation() -> Failure {
     Failure::malformed("operation: unknown to this node")
 }
 
+/// Returns the call of a write to one key. `limit` is the greatest size of a value in bytes.
 fn mutate(
     key: ObjectKey,
     mutation: Mutation,
@@ -224,6 +226,8 @@ fn replacing_if(replace: bool) -> WriteKind {
     }
 }
 
+/// Returns the call of a *program*: encoded Redis commands for one key. Without `write`, it may
+/// only read.
 fn run(
     key: ObjectKey,
     program: Bytes,
@@ -297,6 +301,7 @@ fn object_key(keyspace: Keyspace, key: Bytes, sort: Option<Bytes>) -> Result<Obj
     })
 }
 
+/// Decodes the context that a client has sent in `field`, and checks that it belongs to `key`.
 fn open(field: &'static str, token: &Bytes, key: &ObjectKey) -> Result<CausalContext, Failure> {
     let (keyspace, key) = key.name();
     ContextToken::open(token, keyspace.as_bytes(), &key).map_err(|error| {

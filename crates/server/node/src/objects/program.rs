@@ -1,4 +1,5 @@
-//! Requests that have a program: commands of Redis for one key.
+//! The request and the reply of a *program*: encoded Redis commands for one key, which a node runs
+//! on the value of that key.
 
 use bytes::Bytes;
 use dynamokv_api::{Attempt, HybridTime, NodeId, Response, Value, Values};
@@ -29,6 +30,7 @@ pub struct ProgramReply {
 
 impl From<ProgramReply> for Response {
     fn from(ran: ProgramReply) -> Self {
+        // The answer travels as the only value of an ordinary response, without a context.
         let mut values = Values::new(Bytes::new(), Vec::new(), ran.by);
         values.values = vec![Value::new(ran.answer, HybridTime(0), String::new())];
         values.siblings = 1;

@@ -1,7 +1,9 @@
-//! The replies of linearizable keys.
+//! The replies of linearizable keys (*registers*), and their conversion into those of ordinary
+//! keys.
 //!
 //! Such a key has a version, and no version vector. But each response has a context, and each value
-//! a clock, so a dot is made up for them when a reply leaves the node.
+//! a clock, so a *dot*, the name of a write in such a clock, is made up for them when a reply
+//! leaves the node.
 
 use dynamokv_api::versions::{ABSENT, REGISTER};
 use dynamokv_coordinator::{Answer, GetReply, PutReply};

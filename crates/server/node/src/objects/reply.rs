@@ -1,4 +1,5 @@
-//! Replies, and the responses that clients get for them.
+//! Turns a `Reply`, the result of a call inside the node, into the `Response` that the client gets.
+//! That encodes the context for its key, and cuts many siblings into pages.
 
 use bytes::Bytes;
 use dynamokv_api::crdt::Elements;
@@ -32,7 +33,7 @@ pub enum Reply {
     List(KeyPage),
     /// The keys, and the types of each.
     TypedList(KeyPage, Vec<Vec<DataType>>),
-    /// The delete of a value, and the other data of its key.
+    /// The reply to the delete of a value, and the types of the data that its key still has.
     Leaving(Box<Reply>, Vec<DataType>),
     /// How far the delete has come.
     DeleteRange(Deleted),
@@ -166,7 +167,8 @@ fn as_degraded(mut response: Response) -> Response {
     response
 }
 
-/// Contexts and cursors name no incarnation: a client knows none.
+/// Returns the key without the *incarnation* of its keyspace, the number that a drop or a clear
+/// raises. Clients know none, so contexts and cursors must not name one.
 fn as_named(key: ObjectKey) -> ObjectKey {
     let named = key.keyspace().in_incarnation(0);
     key.moved_to(named)

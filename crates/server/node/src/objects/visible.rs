@@ -1,4 +1,5 @@
-//! Values and contexts in the form that clients get.
+//! Converts the values and the context of a stored key into the form that clients get. Each value
+//! is shown with its *dot*, the unique name of the write that made it.
 
 use bytes::Bytes;
 use dynamokv_storage::{ObjectKey, State, Value, visible_values};
@@ -28,8 +29,10 @@ pub fn shown_values(state: &State) -> Vec<dynamokv_api::Value> {
     shown
 }
 
-/// As `to_string`, in a fifth of its time: each value that is read has such a text.
+/// Formats a dot as `NODE.EPOCH@COUNTER`, like `to_string` but in a fifth of its time: each value
+/// that is read has such a text.
 fn text_of(dot: &Dot) -> String {
+    // Filled from the end. The longest dot has 16 + 1 + 16 + 1 + 20 characters.
     let mut text = [0; 56];
     let mut start = text.len();
     let mut prepend = |mut number: u64, radix: u64, digits_min: usize, after: &[u8]| {

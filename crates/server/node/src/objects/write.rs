@@ -1,4 +1,4 @@
-//! Writes of one key.
+//! `WriteCall` is a checked write or delete of one key, as `parse` makes it from a request.
 
 use std::time::Duration;
 
@@ -39,9 +39,10 @@ pub enum WriteKind {
     },
     /// Gives all values a new ttl.
     Touch,
-    /// Ends an earlier attempt, and writes nothing.
+    /// Ends the earlier write with the same idempotency key: returns its outcome if it was applied,
+    /// and otherwise keeps it from being applied. Writes no value.
     Settle,
-    /// Any other action that only a linearizable key can run. It reaches the register unchanged.
+    /// Any other action that only a linearizable key can run. It is passed on unchanged.
     Function(Box<Action>),
 }
 

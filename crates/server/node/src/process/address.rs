@@ -55,7 +55,8 @@ pub(super) async fn advertised_on_tcp(config: &NodeConfig, bound: &str) -> Strin
         return by_name;
     };
 
-    // The first nodes start before the platform lists any, so the own name comes last.
+    // The first nodes start before the platform lists any, so the route to this node's own name is
+    // the last resort.
     for name in config.seeds.iter().chain([&by_name]) {
         let targets = resolve(name).await.into_iter();
         let mut sources = targets.filter_map(|target| source_towards(target, listener).ok());

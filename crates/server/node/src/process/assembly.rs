@@ -48,6 +48,7 @@ pub(super) struct Loaded<'a> {
     pub(super) liveness: Option<LivenessRecord>,
 }
 
+/// Builds all parts, and returns the services that hold them. It starts no background worker.
 pub(super) fn assemble(
     config: &NodeConfig,
     loaded: Loaded<'_>,
@@ -124,6 +125,7 @@ pub(super) fn assemble(
         slow_operation: tokio::sync::Mutex::default(),
     });
     let metadata = Arc::new(Metadata::open(&base, quotas)?);
+    // From here on, `base()` and its like return a clone of the `Arc`.
     let base = || Arc::clone(&base);
     let metadata = || Arc::clone(&metadata);
     let registers = Arc::new(Registers::open(base(), metadata(), Arc::clone(&pauses))?);

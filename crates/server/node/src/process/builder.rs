@@ -1,4 +1,7 @@
 //! Configures a node in Rust, and starts it.
+//!
+//! The program that embeds a node is its *host*, and each running instance of that program is a
+//! *copy*.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -289,6 +292,7 @@ impl NodeBuilder {
             return;
         }
 
+        // Without seeds, the node creates a cluster of one.
         if config.seeds.is_empty() && !config.founds() {
             config.expect = 1;
         }
@@ -304,7 +308,7 @@ impl NodeBuilder {
         }
     }
 
-    /// Returns the builder of a later start.
+    /// Returns the builder of a later start, with the same settings and a new random seed.
     pub(super) fn again(&self) -> Self {
         Self {
             keyspaces: self.keyspaces.clone(),

@@ -50,6 +50,7 @@ fn client_of(server: &LocalServer, config: ClientConfig) -> Client {
     Client::of_local_node(Arc::new(Channel(server.channel())), config)
 }
 
+/// Lets the client crate call this node's server without a socket.
 struct Channel(LocalChannel);
 
 impl LocalNode for Channel {
@@ -242,6 +243,7 @@ pub(super) async fn create_keyspace(
                 .details()
                 .is_some_and(|it| it.reason == Reason::NotMember);
             reason = error.to_string();
+            // Only an unknown outcome, or a node that is no member yet, is worth a retry.
             if error.kind() != ErrorKind::Unknown && !is_starting {
                 return false;
             }

@@ -1,4 +1,6 @@
 //! One start of a node: opens its engine and its ports, and starts its parts between them.
+//!
+//! The *parts* are the whole node without its listeners.
 
 use std::sync::Arc;
 
@@ -19,6 +21,7 @@ use crate::recovery::copied_directory;
 use crate::{EngineKind, Error, Network, NodeBuilder};
 
 impl NodeBuilder {
+    /// Starts the node on the network of the machine.
     pub(super) async fn launch_on_tcp(mut self) -> Result<Running, Error> {
         self.config = self.config.with_plain_addresses()?;
         let limit_mib = self.config.memory_limit_mib;
@@ -43,9 +46,9 @@ impl NodeBuilder {
         self.resolver
             .get_or_insert_with(|| address::system_resolver(&port.address));
 
-        // Callers would wait in the backlog of an open port while the node loads its state. A
-        // closed one sends them elsewhere at once. Nobody knows a port that the system has just
-        // chosen.
+        // Close the port while the node loads its state: callers would wait in its backlog, whereas
+        // a closed one sends them elsewhere at once. A port that the system has just chosen stays
+        // open, since no caller knows it.
         let chosen = self.config.listen.ends_with(":0").then_some(port.listener);
 
         let peers = self.config.peers();
@@ -68,6 +71,7 @@ impl NodeBuilder {
         Ok(node)
     }
 
+    /// Starts the node on a network of the caller, without TLS and without a memory limit.
     pub(super) async fn launch_over(
         mut self,
         network: impl Network,
@@ -121,6 +125,7 @@ impl NodeBuilder {
     ) -> Result<Parts, Error> {
         let mut config = self.config;
         let brought = self.engine.is_some();
+        // A node in memory starts empty each time, so it replaces the member that it was before.
         if config.engine == EngineKind::Memory && !brought {
             config.replace.get_or_insert_with(|| FORMER_SELF.to_owned());
         }

@@ -1,4 +1,5 @@
-//! The handle of a node, which outlasts its restarts under a new id.
+//! `Node` is the handle by which a program holds a running node. It stays valid when the
+//! *supervisor*, a background task, restarts a removed node under a new id.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! A whole node without its listener, its connections and the clocks of the machine.
+//! `Parts` is a whole node without its listener, its connections and the clocks of the machine, so
+//! that a simulator can supply its own. This file also has the order of a start and of a clean
+//! stop.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -296,6 +298,7 @@ impl Parts {
             tracing::warn!("stopped with disk reads in progress");
         }
 
+        // With this ticket, the next start proves that no other process has used the directory.
         let ticket = restart_ticket::leave(&self.core).await;
         let store = &self.core.store;
         let trees = self.service.services.repair.trees();

@@ -41,6 +41,7 @@ pub async fn serve_with_names(
     }
 }
 
+/// Runs a standalone node, and starts it again whenever its engine must be reopened.
 async fn standalone(
     config: NodeConfig,
     mut stop: StopSignal,
@@ -70,6 +71,7 @@ async fn standalone(
     }
 }
 
+/// Runs a member of a cluster, and starts it again whenever its store has failed.
 async fn member(
     config: NodeConfig,
     mut stop: StopSignal,
@@ -125,6 +127,7 @@ async fn member(
             reason = node.ended() => Some(reason),
             never = pass_names => never,
         };
+        // Only a failure of the store leads to a restart. A requested leave is a clean end.
         let reason = match ended {
             Some(reason) if matches!(*reason, Error::Storage(_)) => reason,
             Some(reason) => {

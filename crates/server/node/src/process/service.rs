@@ -1,4 +1,5 @@
-//! The services of a node, for a program that carries the calls itself.
+//! `Service` exposes what a node answers to clients, other nodes and operators, for a program that
+//! carries the calls itself, such as a simulator. It only delegates to `Services`.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -35,6 +35,7 @@ impl Standalone {
     async fn start_on_tcp(config: NodeConfig) -> Result<Self, Error> {
         config.validate()?;
         let mut config = config.with_plain_addresses()?;
+        // Read first, since `fit_memory` replaces the setting by the lowest of all limits.
         let limit_mib = config.memory_limit_mib;
         config.fit_memory();
         config.connections_max = OpenFiles::share(&config).connections;

@@ -45,6 +45,8 @@ pub struct Environment {
     pub resolver: Option<Resolver>,
 }
 
+/// Opens the store with its observers, which follow each write. The node has the configured id, or
+/// else that in the store, or else a random one.
 pub(crate) fn open_store(
     config: &NodeConfig,
     around: &Environment,
@@ -107,6 +109,7 @@ pub(crate) fn load_membership(
     }
 }
 
+/// Creates the state of gossip from the settings and from what was saved. Nothing is sent yet.
 pub(crate) fn start_gossip(
     config: &NodeConfig,
     store: &ObjectStore,
@@ -158,6 +161,7 @@ pub(crate) fn start_gossip(
         .collect(),
         ..LocalNode::new(id, store.generation(), address)
     };
+    // The nodes that were known before this start serve as seeds too.
     let seeds = config
         .seeds
         .iter()

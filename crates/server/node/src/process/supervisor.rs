@@ -30,6 +30,7 @@ pub(super) fn spawn(shared: &Arc<Shared>) -> JoinSet<()> {
 /// Refuses an invalid name of a keyspace before the node waits for its cluster.
 pub(super) fn check_keyspaces(builder: &NodeBuilder) -> Result<(), Error> {
     for (name, _) in &builder.keyspaces {
+        // Any valid key does: only the name of the keyspace is checked.
         ObjectKey::new(name, "key").map_err(|error| Error::CannotCreateKeyspace {
             name: name.clone(),
             reason: error.to_string(),
@@ -38,6 +39,8 @@ pub(super) fn check_keyspaces(builder: &NodeBuilder) -> Result<(), Error> {
     Ok(())
 }
 
+/// Waits until the node is a full member, creates the keyspaces of its builder, and records the
+/// result.
 async fn create_keyspaces(node: Weak<Shared>) {
     while node
         .upgrade()

@@ -1,4 +1,5 @@
-//! The background workers of a node, each with its rules and the parts that it uses.
+//! Lists and starts the background workers of a node, each with its rules and the parts that it
+//! uses.
 
 use std::sync::Arc;
 
@@ -109,6 +110,8 @@ pub(super) fn spawn(
         )*};
     }
 
+    // Each entry is `name, rules: future;`, where `n` is the node's services and `w` the worker.
+    // `with` moves values into the future.
     workers! { |n, w|
         "gossip events", CRITICAL_WATCHDOG with events:
             gossip_events::run(&n.core, &n.health.quarantine, &n.health.bootstrap, events, &w);

@@ -1,4 +1,5 @@
-//! Detects a start on a copy of the data directory, which may lack later votes.
+//! Detects a start on a copy of the data directory. A copy may lack later *votes*: the promises and
+//! acceptances of Paxos, for linearizable keys and the catalog.
 //!
 //! The store records the *identity* of its directory: the inode and birth time of a file that
 //! snapshots omit. A copy of the files has another identity, or none.
@@ -9,6 +10,9 @@
 //!
 //! A block device that is rolled back keeps the identity. Only `require-catch-up` guards against
 //! that.
+//!
+//! A restart ticket is a number for one use that a clean stop leaves with another member.
+//! `planted::is` enables a deliberate bug, in tests only.
 //!
 //! Invariant: the new identity is saved only with or after the loss of the votes.
 
@@ -27,8 +31,8 @@ use crate::registers::Registers;
 
 /// The file whose inode tells the directory from its copies. It is empty.
 const FILE: &str = "ORIGINAL";
-/// The identity, as a big-endian number. Missing in the data of earlier releases, and after a
-/// restore.
+/// Key in the store's metadata for the identity, as a big-endian number. Missing in the data of
+/// earlier releases, and after a restore.
 const IDENTITY: &str = "cluster/folder";
 
 /// Returns the identity of a data directory. Creates the file if it is missing.
@@ -94,7 +98,8 @@ pub(crate) fn check(store: &ObjectStore, identity: u128) -> Result<Option<Moved>
 }
 
 impl Moved {
-    /// Makes the directory the original. Must run in the quarantine.
+    /// Makes the directory the original, and gives up the votes unless the ticket was redeemed.
+    /// Must run in the quarantine.
     pub(crate) fn settle(
         self,
         registers: &Registers,

@@ -1,4 +1,5 @@
-//! Restarts a node whose storage engine has failed and must be opened again.
+//! Decides when a failed storage engine must be opened again, and retries that restart.
+//! `Node::recover` and `serve` do the restart itself.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Completes keys whose record was damaged when a write replaced it. The node's copy of such a key
-//! counts in no read until every other owner has sent what it has.
+//! The worker that completes *incomplete* keys: those whose record was damaged when a write
+//! replaced it, so that they may lack siblings. The node's copy of such a key counts in no read
+//! until every other replica has sent what it has.
 
 use std::time::Duration;
 

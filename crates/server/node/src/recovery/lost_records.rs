@@ -1,5 +1,7 @@
-//! Records that the engine has lost and can name. They are logged, and replaced by the copies of
-//! the other owners. Without other owners they stay [lost](crate::base::lost).
+//! Mends the records that the engine has lost and can name. They are logged, and replaced by the
+//! copies of the other replicas (*owners*). Without other owners they stay
+//! [lost](crate::base::lost). A *register* is a linearizable key, and the *acceptor* stores this
+//! node's Paxos state for those.
 
 use std::collections::BTreeSet;
 

@@ -7,6 +7,7 @@ use dynamokv_storage::{Batch, ObjectStore, Opened};
 use crate::base::saved_state;
 use crate::{DurabilityMode, Error};
 
+/// Key in the store's metadata for the boot id of the machine at the last start.
 const BOOT: &str = "cluster/boot";
 
 /// Marks all partitions for a refill if the machine has rebooted since an unclean stop. Saves the

@@ -1,6 +1,9 @@
 //! Turns the data directory of a removed node into that of a new one. The new node joins the
 //! cluster and sends its data to the owners. So no write is lost that was acknowledged on the
 //! removed side of a network partition.
+//!
+//! An operator does this with `dynamokv rejoin`, and a node with `remove-after-s` does it at its
+//! start. `planted::is` enables a deliberate bug, in tests only.
 
 use std::sync::Arc;
 
@@ -57,7 +60,8 @@ pub fn rejoin(engine: Arc<dyn Engine>, request: &Rejoin) -> Result<NodeId, Error
     };
 
     let open = |node: u64| {
-        // The seed serves to draw epochs, and none is drawn here.
+        // Any random seed does: the store uses it for the epochs of new writes, and makes none
+        // here.
         let options = StoreOptions::new(node, request.now_ms);
         ObjectStore::open(Arc::clone(&engine), options)
     };
@@ -73,6 +77,8 @@ pub fn rejoin(engine: Arc<dyn Engine>, request: &Rejoin) -> Result<NodeId, Error
     // If the process ends here, the same call continues.
     ObjectStore::change_owner(engine.as_ref(), request.node.0)?;
     let store = open(request.node.0)?;
+    // The liveness record dates the disk. It begins anew, since the age was checked above or the
+    // check was waived.
     if let Some(alive) = saved_state::load_liveness(&store)? {
         let alive = LivenessRecord {
             at_ms: request.now_ms,

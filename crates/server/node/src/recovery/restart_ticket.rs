@@ -9,6 +9,10 @@
 //! If that member is away, the ticket is kept, also across further starts, and redeemed when the
 //! member is back: an old copy of the disk that ran alone is recognised then.
 //!
+//! The member is the ticket's *keeper*, and the deletion *redeems* it. A *dot* is the unique name
+//! of a write, made of node, *epoch* and counter; a *position* is the epoch and counter that a key
+//! has reached. `planted::is` enables a deliberate bug, in tests only.
+//!
 //! Invariant: a ticket is redeemed at most once. So of all copies of a data directory, at most one
 //! continues the numbering, and no two writes get the same dot.
 
@@ -27,6 +31,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Members that are asked to keep the ticket, one after the other.
 const KEEPERS_TRIED: usize = 2;
 
+/// Key in the store's metadata for the ticket of the last clean stop.
 const TICKET: &str = "cluster/restart-ticket";
 /// The ticket of an earlier clean stop, whose keeper has been away since.
 const PENDING: &str = "cluster/restart-ticket-pending";

@@ -1,5 +1,6 @@
-//! The disk has lost synced writes, and their keys too. Any key may then have an older value than
-//! its last one, so a node without other replicas starts only after an operator has accepted that.
+//! Handles a disk that has lost synced writes and cannot tell their keys. Any key may then have an
+//! older value than its last one, so a node without other replicas starts only after an operator
+//! has accepted that.
 
 use std::sync::Arc;
 
@@ -69,7 +70,7 @@ pub fn accept_loss(engine: Arc<dyn Engine>) -> Result<bool, Error> {
         return Ok(true);
     }
 
-    // An engine reports a loss until any later write is synced.
+    // An engine reports a loss until any later write is synced, so make one that changes nothing.
     let family = families.first().unwrap_or(&Family::DEFAULT);
     let key = "loss accepted";
     let mut batch = Batch::new();

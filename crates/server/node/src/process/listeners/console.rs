@@ -1,4 +1,4 @@
-//! Serves the console, and tells the other nodes where.
+//! Serves the web console, and gossips its address to the other nodes.
 
 use dynamokv_console::{Cluster, Console};
 use dynamokv_http::AllowedHosts;
@@ -13,7 +13,8 @@ use crate::{ConfigError, Error, NodeConfig};
 const KEY_CONSOLE: &str = "console";
 
 impl Running {
-    /// The console asks this node at its advertised address, and the others, as this node.
+    /// Opens the port `console-listen`, if it is set. The console reaches the cluster through this
+    /// node's advertised address, and with this node's credentials.
     pub(in crate::process) async fn serve_console(
         &mut self,
         config: &NodeConfig,

@@ -1,4 +1,5 @@
-//! The HTTP ports for keys and for operators' tools.
+//! Opens the two HTTP ports: `http-listen` for the keys of clients, and `admin-listen` for
+//! operators' tools, such as health probes and Prometheus.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! The ports beside that of gRPC. Each has a Cargo feature, so that a host compiles only those that
-//! it opens. The settings refuse a port whose feature is missing.
+//! Opens and closes the ports beside that of gRPC: HTTP, Redis and the console. Each has a Cargo
+//! feature, so that a program that embeds the node compiles only those that it opens. The settings
+//! refuse a port whose feature is missing.
 
 #[cfg(feature = "console")]
 mod console;
@@ -75,6 +76,7 @@ impl Running {
         config.redis_listen = address(&self.listeners.redis);
     }
 
+    /// Returns what the metrics and the health probes read.
     pub(super) fn scrape(&self) -> Scrape {
         Scrape {
             service: self.parts.services(),

@@ -1,4 +1,4 @@
-//! The port for Redis clients.
+//! Opens the port `redis-listen`, on which the node speaks the protocol of Redis.
 
 use std::sync::Arc;
 

@@ -1,5 +1,6 @@
-//! Answers the probes while there is no node, because its store opens or is rebuilt. A platform would
-//! otherwise kill the process in the middle of that.
+//! Answers the HTTP health probes with "not ready" while there is no node, because its store opens
+//! or is rebuilt. A platform such as Kubernetes would otherwise kill the process in the middle of
+//! that.
 
 use dynamokv_security::Guard;
 use tokio::sync::Mutex;

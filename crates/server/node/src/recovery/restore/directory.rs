@@ -1,5 +1,5 @@
 //! Copies the directory of a snapshot into the data directory, and activates it when it is
-//! complete.
+//! complete. Until then the copy is a *draft*, on which no node can start.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -76,7 +76,8 @@ fn in_the_way(data_dir: &Path, snapshot: &Path) -> io::Result<Option<OsString>> 
     Ok(None)
 }
 
-/// Copies instead of hard links, since the engine appends to its log files.
+/// Copies and syncs the files of a directory. Hard links would not do, since the engine appends to
+/// its log files.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
@@ -95,7 +96,8 @@ fn prepare(draft: &Path, request: &Restore) -> Result<(), Error> {
     restore_on(engine.into(), request)
 }
 
-/// A service often runs as a user of its own, and the operator as another one.
+/// Gives the files of the draft to the owner of the data directory. A service often runs as a user
+/// of its own, and the operator as another one.
 #[cfg(unix)]
 fn share_owner(data_dir: &Path, draft: &Path) -> io::Result<()> {
     use std::os::unix::fs::{MetadataExt, chown};

@@ -1,11 +1,13 @@
-//! Keeps `tombstone-grace-s` with the data, for the commands that have no settings of the node.
+//! Keeps `tombstone-grace-s` with the data, for commands such as `dynamokv restore`, which have no
+//! settings of the node. They refuse data that is older than this time.
 
 use dynamokv_storage::{Batch, Engine, ObjectStore};
 
 use super::Restore;
 use crate::{Error, NodeConfig};
 
-/// Seconds, as a big-endian number. Missing while the setting has only had its default.
+/// Key in the store's metadata for the seconds, as a big-endian number. Missing while the setting
+/// has only had its default.
 const GRACE: &str = "cluster/tombstone-grace";
 
 /// Saves the setting if it has changed. Not synced: the next liveness record is.

@@ -1,4 +1,8 @@
-//! Makes a data directory from a snapshot.
+//! Makes a data directory from a snapshot, for a node that returns to its cluster or for a new
+//! cluster. `directory` copies the files, and this file adjusts the state that is saved in them.
+//!
+//! The *generation* of a node counts its starts, and its *liveness record* has the time at which it
+//! last ran; `quarantine` explains both. New *epochs* keep it from reusing the name of a write.
 
 mod convert;
 mod directory;
@@ -111,6 +115,7 @@ pub fn restore_on(engine: Arc<dyn Engine>, request: &Restore) -> Result<(), Erro
     Ok(store.raise_generation(request.now_ms)?)
 }
 
+/// Refuses a snapshot that is older than the grace time of tombstones.
 fn check_age(store: &ObjectStore, request: &Restore) -> Result<(), Error> {
     let made_ms = saved_state::load_liveness(store)?.map_or(0, |alive| alive.newest_at_ms);
     if request.now_ms.saturating_sub(made_ms) <= request.grace_ms {
