@@ -1,8 +1,12 @@
-//! The owners of a partition under one view, and calls to them.
+//! Finds the replicas (*owners*) that vote on the linearizable keys (*registers*) of a partition,
+//! and sends them the requests of Paxos. They follow from one *view*, this node's picture of the
+//! rings and the live nodes.
 //!
 //! In a membership change, the next ring is first *filling*: rounds need a majority of it, but its
 //! owners may lack values. Once reads move to it, it is *deciding*, as the current ring is until
 //! writes leave that. Requests carry an [`epoch`], by which owners refuse outdated quorums.
+//!
+//! `planted::is` enables a deliberate bug, in tests only.
 
 use std::sync::{Arc, OnceLock};
 
@@ -20,7 +24,7 @@ use super::Registers;
 use super::answer::answer;
 use super::message::{PeerRequest, Subject};
 
-/// Needs no allocation for the usual number of owners.
+/// A list of nodes that needs no allocation for the usual number of owners.
 pub(super) type Nodes = SmallVec<NodeId, 4>;
 
 /// Returns a number that grows twice in a membership change: when the next ring begins to vote, and
@@ -70,7 +74,8 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    /// The kind of its round trip, if it has a usual one.
+    /// The kind of its round trip, by which a slow answer is judged; `None` if it has no usual
+    /// duration.
     pub(super) fn wait(&self) -> Option<Wait> {
         match self.request.action.as_ref()? {
             Action::Read(_) => Some(Wait::Read),
@@ -110,7 +115,8 @@ impl<'a> Acceptors<'a> {
             owners.removed = registers.cluster.given_up().into_iter().collect();
         }
 
-        // Until reads move, only a node that has salvaged an orphaned partition finds a quorum.
+        // A partition is orphaned if all its old owners are removed. Until reads move, only a node
+        // that has collected what is left of it (see `salvage`) finds a quorum.
         let is_removed = |owner| owners.removed.contains(owner);
         if !owners.filling.is_empty() && owners.deciding.iter().flatten().all(is_removed) {
             match registers.salvaged.includes(&view, partition) {
@@ -147,7 +153,7 @@ impl<'a> Acceptors<'a> {
     }
 
     /// Returns whether the partition moves while an old owner is absent. Owners that have restarted
-    /// cannot be proven then, so the move counts them whenever requests would.
+    /// cannot catch up then, and stay *unproven*, so the move counts them whenever requests would.
     pub(super) fn moves_with_unproven(&self) -> bool {
         let Owners {
             deciding, filling, ..
@@ -245,6 +251,7 @@ impl<'a> Acceptors<'a> {
             Some(wait) => coordinator.report_as(wait, to, &answered, asked, deadline),
             None => coordinator.report_timed(to, &answered, asked, deadline),
         }
+        // The owner knows a later ring, which gossip brings to this node.
         if let Err(ReplicaError::Refused(Refusal::StaleRing { .. })) = answered {
             registers.cluster.gossip().gossip_now();
         }

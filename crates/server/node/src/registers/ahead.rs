@@ -1,4 +1,5 @@
-//! Phase 1 ahead of a write, for the new keys of a pipeline.
+//! Runs phase 1 of Paxos (the *prepare*) ahead of the writes, for the new linearizable keys of a
+//! Redis pipeline.
 //!
 //! The writes of a pipeline take effect one after the other, and each new key would wait for a
 //! synced prepare of its own. A prepare changes nothing that clients see. So the pipeline announces
@@ -39,6 +40,7 @@ pub(super) fn serve(registers: &Arc<Registers>, entries: &[Bytes]) -> Result<(),
     Ok(())
 }
 
+/// Prepares a key in the background, unless the node has too many requests in progress.
 fn prepare(registers: &Arc<Registers>, key: ObjectKey) {
     let registers = Arc::clone(registers);
     tokio::spawn(async move {

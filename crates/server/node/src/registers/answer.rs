@@ -1,7 +1,12 @@
-//! Answers proposers, as an owner of registers.
+//! Answers the Paxos requests of proposers, as a replica (*owner*) of linearizable keys
+//! (*registers*).
 //!
 //! A request is admitted if this node owns the partition, is not in quarantine, and is in no later
 //! [`epoch`] than the sender. The acceptor then carries it out.
+//!
+//! The *fence* and the *epoch* of a request tell how far its sender is in membership changes. A
+//! *slot* is the stored state of one key: its ballots and its value. `planted::is` enables a
+//! deliberate bug, in tests only.
 //!
 //! Invariant: a vote leaves this node only after an fsync of all that it tells. Otherwise a crash
 //! could undo a promise on which a proposer relies.
@@ -33,6 +38,7 @@ pub(crate) async fn encoded(
     encoded: Bytes,
 ) -> Result<Bytes, ReplicaError> {
     let request = decode_request::<Request>(encoded.clone())?;
+    // Both kinds of request arrive by the same call. One without an action is a `PeerRequest`.
     if request.action.is_none() {
         let peer_request = decode_request(encoded)?;
         return Box::pin(answer_peer_request(registers, fence, peer_request)).await;

@@ -53,7 +53,7 @@ impl Ballots {
         xxh3_64_with_seed(&self.drawn.fetch_add(1, Relaxed).to_le_bytes(), self.seed)
     }
 
-    /// The monotonic clock.
+    /// Microseconds since this generator was created, by the monotonic clock.
     pub(super) fn micros(&self) -> u64 {
         self.began.elapsed().as_micros() as u64
     }

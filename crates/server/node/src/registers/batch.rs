@@ -1,8 +1,12 @@
-//! Applies the commands of one attempt at a round.
+//! Applies the queued commands of a linearizable key to its value, in one attempt at a *round* of
+//! Paxos. The result is what the proposer asks the replicas to accept.
 //!
 //! The commands run in order, until the round is full or its Redis programs have used up their
 //! time. The rest wait for the next round. Nothing is stored here, so a batch can be discarded and
 //! applied again.
+//!
+//! A *program* is a list of Redis commands for one key, and its *allowance* limits the work that it
+//! may do. The *watch* is what the proposer has observed of the key's lease.
 
 use dynamokv_api::Failure;
 use dynamokv_coordinator::Error;

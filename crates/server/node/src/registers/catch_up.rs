@@ -1,10 +1,13 @@
-//! Makes this node a proven voter in partitions that it gains, or in which it may have lost
-//! promises or values. That is so after every start, since its disk may be an old copy.
+//! Makes this node a proven voter on the linearizable keys (*registers*) of partitions that it
+//! gains, or in which it may have lost promises or values. That is so after every start, since its
+//! disk may be an old copy.
 //!
 //! This module decides when and where. A [promotion](super::promotion) has the steps.
 //!
 //! A *proven voter* is an owner whose votes count towards a majority, since it has caught up with
-//! the other owners after its last start or loss of data.
+//! the other owners after its last start or loss of data. An *unproven* voter has only restarted,
+//! and counts unless `require-catch-up` is set. A *learner* is new or has lost data, and does not
+//! count. The *reserve* is disk space that ordinary writes may not use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +44,7 @@ pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
         if has_registers(registers) {
             let partitions = behind(registers, &view);
             if let Err(error) = attempts.catch_up(registers, &view, partitions).await {
+                // If the catch-up fails, the node may still become an unproven voter.
                 worker.note(enlist(registers).err().unwrap_or(error));
             }
         }
@@ -144,6 +148,7 @@ pub(crate) async fn with_kept_partitions(registers: &Registers) {
     with_changed(registers, Reserve::Lent, is_kept).await;
 }
 
+/// Catches up with the wanted partitions whose owners change, and retries until it succeeds.
 async fn with_changed(
     registers: &Registers,
     reserve: Reserve,
@@ -178,7 +183,8 @@ async fn with_changed(
     }
 }
 
-/// The problem of a failing catch-up. It also ends if the change does, and drops the catch-up.
+/// The problem of a failing catch-up. It is cleared on drop, so also if the end of the change
+/// cancels the catch-up.
 struct Failure<'a>(&'a Problems);
 
 impl Failure<'_> {
@@ -221,6 +227,7 @@ impl Attempts {
         }
 
         let engine = registers.store.engine();
+        // Soon after a failure, try again only if the disk has room.
         if self
             .failed_at
             .is_some_and(|at| at.elapsed() < RETRY_IF_FULL)

@@ -1,4 +1,5 @@
-//! The indexes of large Redis collections, which programs share. An index is used only for the
+//! Caches the indexes of large Redis collections in linearizable keys, so that successive
+//! *programs* (lists of Redis commands for one key) can share them. An index is used only for the
 //! very bytes that it was made for, so nothing has to invalidate it.
 
 use std::sync::Arc;
@@ -13,7 +14,8 @@ const CACHE_SHARES: usize = 8;
 /// With few expected entries the cache has one shard, which has room for the largest value.
 const EXPECTED: usize = 32;
 
-/// Keys with the same token only replace each other's index.
+/// The indexes by *token*, the hash of their key. Keys with the same token only replace each
+/// other's index.
 pub(super) struct Collections(Cache<Token, Arc<SharedCollection>, Memory>);
 
 impl Collections {
@@ -22,7 +24,8 @@ impl Collections {
         Self(Cache::with_weighter(EXPECTED, bytes_max, Memory))
     }
 
-    /// Returns `None` if the entry is not worth an index.
+    /// Returns the cached index of a value, or caches a new one. Returns `None` if the value is not
+    /// worth an index.
     pub(super) fn share(&self, token: Token, entry: &Entry) -> Option<Arc<SharedCollection>> {
         if !SharedCollection::suits(entry) {
             return None;

@@ -1,8 +1,10 @@
-//! Copies the chosen values of one page of a scan to this node, which is a learner.
+//! Copies the chosen values of linearizable keys to this node while it is a learner, for one page
+//! of a *scan*: a listing of the keys and ballots that the replicas (*owners*) have.
 //!
 //! The scan proves that a value is chosen: its owners have synced what they list, and refuse the
-//! rounds of earlier epochs. One of them then sends the slot, with its receipts and its lease, and
-//! the [acceptor](dynamokv_register::Acceptor::adopt) compares that with the listing.
+//! rounds from before the present stage of a membership change. One of them then sends the *slot*,
+//! the whole stored state of the key, and the [acceptor](dynamokv_register::Acceptor::adopt)
+//! compares that with the listing.
 //!
 //! A *learner* is an owner whose votes do not count until it has caught up. A value is *chosen*
 //! once a quorum has accepted it, so copying it saves a round of Paxos.
@@ -85,6 +87,7 @@ impl Copies {
         };
         while request.after < request.until {
             let page = match salvage::ask(acceptors, source, &request).await {
+                // An earlier release does not know this request, so the keys get rounds instead.
                 Err(error) if error == answer::unknown() => break,
                 page => page?,
             };

@@ -1,4 +1,6 @@
-//! Finds the partitions in which the owners have the same registers, without listing them.
+//! Finds the partitions in which the replicas (*owners*) have the same linearizable keys
+//! (*registers*), by comparing hashes. A *scan*, which lists the keys page by page, can then skip
+//! these partitions.
 //!
 //! A digest covers the ballots of all registers, the floor and the generations. It says nothing of
 //! whether its owner votes, so a catch-up takes it only between two pages that show that.

@@ -1,4 +1,6 @@
-//! The usual read and the usual phases of a round, in which requests share [lists](super::lists).
+//! The fast path of linearizable keys (*registers*): the usual read, and the usual two phases of a
+//! round of Paxos. Their messages to each other replica (*owner*) are batched in
+//! [lists](super::lists).
 //!
 //! An owner casts its own vote, and gets the [digests](dynamokv_register::ReadVote::digest) of the
 //! votes of other owners. If those of a majority are equal, these are proven voters that have
@@ -10,7 +12,8 @@
 //! again is safe, since owners must bear duplicates of any message.
 //!
 //! A *digest* is a hash of a vote. A *proven voter* is an owner that has caught up since its last
-//! start, and so has forgotten no vote.
+//! start, and so has forgotten no vote. The *horizon* of a register is the version above which it
+//! remembers all writes, for their retries. `planted::is` enables a deliberate bug, in tests only.
 
 use std::num::NonZeroU64;
 use std::pin::pin;
@@ -51,7 +54,7 @@ pub(super) enum Phase {
     Accept,
 }
 
-/// The owners of a key, where the fast path is open.
+/// The owners of a key that can take the fast path.
 struct Voters<'a> {
     all: &'a [NodeId],
     /// This node first, and at least a majority.
@@ -61,6 +64,8 @@ struct Voters<'a> {
 }
 
 impl<'a> Voters<'a> {
+    /// Returns `None` in a membership change, if time is short, if this node is no owner, or if no
+    /// majority is live.
     fn of(
         registers: &Registers,
         view: &'a View,
@@ -134,6 +139,7 @@ pub(super) async fn read(
     };
     let own = own.ok_or(Undecided::NoMajority)?;
 
+    // A bare majority suffices. This node is the first of them, and has voted already.
     let asked = &voters.live[..voters.majority];
     let pending_votes = key.with_encoded(|key| {
         lists::add(registers, &view, Kind::Reads, &asked[1..], key, voters.now)
@@ -223,6 +229,7 @@ pub(super) async fn serve_reads(
         senders_epoch,
     };
 
+    // 0 stands for no vote.
     let mut digests = vec![0; entries.len()];
     let mut missing = Vec::new();
     for (entry, digest) in entries.iter().zip(&mut digests) {

@@ -1,9 +1,10 @@
-//! Passes the commands of a key to one owner, so that they share its rounds.
+//! Passes the commands of a linearizable key to one of its replicas (*owners*). That node is the
+//! *proposer*: it decides them together, in rounds of Paxos.
 //!
 //! Two proposers of one key would outbid each other. So all nodes try its owners in the same order,
-//! which the key's token fixes, and a node proposes only if no owner before it does. Safety does
-//! not depend on that: a write that an owner does not answer goes on to the next one as a retry,
-//! which its receipt keeps from being applied twice.
+//! which the key's hash (its *token*) fixes, and a node proposes only if no owner before it does.
+//! Safety does not depend on that: a write that an owner does not answer goes on to the next one as
+//! a retry, which its *receipt*, the answer stored with the key, keeps from being applied twice.
 //!
 //! If the first owner is in another zone, the *near owner* in the caller's zone is tried before it,
 //! which saves a round trip between the zones. The near owner never competes: it declines a key
@@ -68,6 +69,8 @@ pub(super) async fn submit(
             // This owner declines, or lacks the function or the time of day.
             Ok(decided) if decided.outcome.verdict().is_of_proposer() => {}
             Ok(_) => return result,
+            // Only a write has a slot for its receipt. It may be applied, and so goes on as a
+            // retry.
             Err(error) if error.kind() == ErrorKind::Unknown && command.slot.is_some() => {
                 is_in_doubt = true;
                 command.is_retry = true;
@@ -269,6 +272,7 @@ async fn until_quiet(acceptors: &Acceptors<'_>, node: NodeId, mut asked: Instant
             continue;
         }
 
+        // A comparison of no partitions serves as the ping.
         let ping = Subject::Compare(Compare::default());
         let answer = acceptors.peer_request::<Digests>(node, ping, now + PING_TIMEOUT);
         select(

@@ -1,7 +1,9 @@
 //! Lets the first linearizable keyspace of a cluster start while a member is away.
 //!
-//! An owner is a *learner*, whose votes do not count, until a *catch-up* with the other owners
-//! makes it a *voter*. The *catalog* has the keyspaces that the members have agreed on.
+//! A replica (*owner*) is a *learner*, whose votes do not count, until a *catch-up* with the other
+//! owners makes it a *voter*. The *catalog* has the keyspaces that the members have agreed on. A
+//! *loss* is any demotion of this node to a learner, and an *incarnation* is one numbered life of a
+//! keyspace. `promotion` explains generations and floors.
 //!
 //! Before the first linearizable keyspace all owners are learners, so a catch-up needs all of them:
 //! none can tell from its own disk that it has forgotten no vote. But the catalog can.

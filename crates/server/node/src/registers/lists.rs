@@ -1,11 +1,13 @@
-//! Batches the reads, prepares and accepts that go to another owner. A batch is a *list*, and the
-//! owner answers each of its entries by a *digest*: a hash of its vote.
+//! Batches the Paxos reads, prepares and accepts of linearizable keys that go to another replica
+//! (*owner*). A batch is a *list*, and the owner answers each of its entries by a *digest*: a hash
+//! of its vote.
 //!
 //! Requests of all connections add their entries to the open list. While requests overlap, it is
 //! sent once no other task is ready, so that they share one call, one timer and one wait for a sync.
 //!
-//! Invariant: an entry joins only a list that has not been sent, and that has the same view. So its
-//! vote is cast after its request began, and in the epoch in which that chose the owners.
+//! Invariant: an entry joins only a list that has not been sent, and that has the same *view* of
+//! the cluster. So its vote is cast after its request began, and under the rings by which that
+//! request chose the owners.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -43,6 +45,7 @@ pub(super) enum Kind {
     Ahead,
 }
 
+/// The latest list for each other node and kind.
 #[derive(Default)]
 pub(super) struct Lists(Mutex<BTreeMap<(NodeId, Kind), Recipient>>);
 
@@ -159,6 +162,7 @@ impl Recipient {
     }
 }
 
+/// Sends a list, and hands the digests to the requests that wait for them.
 async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>) {
     if list.lingers {
         tokio::task::yield_now().await;

@@ -1,4 +1,8 @@
-//! Reads and deletes this node's own records of registers.
+//! Reads and deletes this node's own records of linearizable keys (*registers*), without asking any
+//! other node.
+//!
+//! To *release* a partition is to delete its registers and become a *learner* there: a replica
+//! whose votes do not count. `planted::is` enables a deliberate bug, in tests only.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +38,7 @@ pub(crate) fn release_unowned(registers: &Registers) -> Result<bool, Error> {
     let view = registers.cluster.view();
     let removals = registers.cluster.gossip().with(|gossip| gossip.removals());
     let has_any = registers.store.has_registers(TokenRange::ALL)?;
+    // A node that has no registers and was never a voter has nothing to give up.
     if !has_any && !registers.acceptor.was_promoted()? {
         return Ok(false);
     }

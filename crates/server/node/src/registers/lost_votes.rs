@@ -1,4 +1,6 @@
-//! Notices that most owners of a partition have lost their disks, and with them their votes.
+//! Notices that most replicas (*owners*) of a partition have lost their disks, and with them their
+//! Paxos votes on linearizable keys. A *learner* is an owner whose votes do not count until it has
+//! caught up, which it does by a *scan* of the others' keys.
 //!
 //! All owners together are a quorum, so the keys would go on from what is left. A node has *lost* a
 //! partition if it has started on an empty or old disk, and has not caught up there since. A learner
@@ -152,6 +154,8 @@ pub(super) async fn review(registers: &Registers) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns whether the loss is over: there is no partition with linearizable keys in which this
+/// node must still catch up.
 async fn has_nothing_to_regain(registers: &Registers, view: &View) -> bool {
     // The only member of a cluster goes back only by a command of its operator.
     let is_alone = view.current.members().len() == 1;
@@ -198,11 +202,13 @@ async fn judge(
     let mut lost_nodes = BTreeSet::new();
 
     for mut tally in join_all(polls).await.into_iter().flatten() {
+        // An owner that was removed before this node returned counts as a lost disk.
         tally.lost.extend(tally.silent.intersection(removed));
         tally
             .silent
             .retain(|node| !removed.contains(node) && !given_up.contains(node));
 
+        // The partition stays undecided while its silent owners could still tip the balance.
         let half = view.read_ring().owners_of(tally.partition).len() / 2;
         if tally.lost.len() > half {
             decisions.insert(tally.partition, Decision::Reported);
@@ -218,6 +224,7 @@ async fn judge(
     Ok(decisions)
 }
 
+/// Returns the removals that were requested by the first call after the loss.
 fn earlier_removals(registers: &Registers) -> BTreeSet<NodeId> {
     let present = registers.cluster.gossip().with(|gossip| gossip.removals());
     match registers.lost_votes.0.write().as_mut() {

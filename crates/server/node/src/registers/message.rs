@@ -1,5 +1,9 @@
-//! Requests about registers that are not for the acceptor: forwarded commands, and digests. They
-//! use the same call as the acceptor's requests, and differ from these by their protobuf tags.
+//! The messages between nodes about linearizable keys (*registers*), apart from the single Paxos
+//! requests to an *acceptor*: forwarded commands, batches of votes, copies and digests. They use
+//! the same call as the acceptor's requests, and differ from these by their protobuf tags.
+//!
+//! A *digest* is a hash of a vote or of a partition. A *slot* is one node's stored state of a key:
+//! its ballots and its value.
 
 use bytes::Bytes;
 use dynamokv_register::{Command, Outcome, Slot};
@@ -9,6 +13,7 @@ use prost::{Message, Oneof};
 /// Earlier releases take it for a [request](dynamokv_register::Request) with an unknown action.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct PeerRequest {
+    /// How far the sender is in membership changes; see `acceptors::epoch`.
     #[prost(uint64, tag = "1")]
     pub(super) epoch: u64,
     #[prost(oneof = "Subject", tags = "7, 8, 12, 13, 14, 15, 17, 18")]
@@ -94,6 +99,7 @@ pub(super) struct Submit {
     pub(super) is_near: bool,
 }
 
+/// The answer to a `Submit`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Submitted {
     #[prost(message, required, tag = "1")]

@@ -87,16 +87,17 @@ pub(crate) struct Registers {
     ballots: ballots::Ballots,
     /// Tells the leases of this process from all others.
     process: u64,
-    /// The slots for the receipts of writes that come without an idempotency key.
+    /// Reusable idempotency keys (*slots*) for the receipts of writes that come without one.
     slots: Slots,
-    /// By the hash of the key. After an eviction a key may have two queues, which is safe: they
-    /// outbid each other as two nodes would.
+    /// The queues of waiting commands, by the hash of the key. After an eviction a key may have two
+    /// queues, which is safe: they outbid each other as two nodes would.
     queues: Cache<u128, Arc<queue::Queue>>,
     collections: collections::Collections,
     lists: lists::Lists,
     /// The room for [`splices`] that outlast their rounds.
     lasting_bytes: Arc<Semaphore>,
-    /// For the first attempts at programs.
+    /// Shares the time of the runtime's threads among keyspaces, for the first attempts at
+    /// programs.
     slices: TimeSlices,
     salvaged: salvage::Salvaged,
     /// Held during a catch-up, since a second one would void the first.
@@ -154,7 +155,7 @@ impl Registers {
         self.blocking.holds_writes() && self.acceptor.is_locked(partition)
     }
 
-    /// This node's slot, which may be unsynced or outdated.
+    /// Returns this node's stored ballots and value of a key, which may be unsynced or outdated.
     fn own_slot(&self, view: &View, key: &ObjectKey) -> Option<Slot> {
         let partition = view.current.partition_of(key.token());
         if !view.stores(self.me, key.token()) || self.would_stall(partition) {

@@ -1,7 +1,9 @@
-//! Merges what the owners have listed for one page of a [scan](super::scan), and tells for each key
-//! whether they agree.
+//! Merges what the replicas (*owners*) have listed for one page of a [scan](super::scan) of
+//! linearizable keys, and tells for each key whether they agree.
 //!
-//! A *slot* is what one owner has of a key: the ballots that it has promised and accepted.
+//! A *slot* is what one owner has of a key: the ballots that it has promised and accepted. Its
+//! *voter state* tells whether its votes count in a partition. A slot is *settled* if a quorum has
+//! it and no owner has a higher ballot.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +31,7 @@ impl Page {
         let mut merged: MergedPage<Bytes, Slots> = MergedPage::default();
 
         for (node, response) in responses {
+            // Beyond the last key of an owner that has more, the page would be incomplete.
             if response.more
                 && let Some(last) = response.listed.last()
             {

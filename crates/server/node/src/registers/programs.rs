@@ -1,6 +1,12 @@
-//! Commands of Redis on a register. Those that write are a function that its proposer runs.
+//! Runs *programs*, which are lists of Redis commands for one key, on linearizable keys
+//! (*registers*). One that only reads runs here, on the value that a read finds. One that writes
+//! goes to the key's *proposer*, which applies it in a round of Paxos.
 //!
 //! Only the result tells whether a write keeps the limits of its keyspace, so they are checked here.
+//!
+//! A program first runs in place, with a small *allowance* of work. If it needs more, it runs again
+//! in a *lane*, one of a few permits for heavy jobs. A *stamp* is the state of a key that `WATCH`
+//! compares. `planted::is` enables a deliberate bug, in tests only.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +33,7 @@ use crate::base::relayed::reported;
 use crate::base::{keyspaces, lost};
 use crate::objects::ProgramReply;
 
-/// The name of the function.
+/// The name under which a command calls a program as a function of its register.
 pub(super) const NAME: &str = "redis";
 /// About 1,000 years, which any date can show. A longer ttl means "never", and is cut to it.
 pub(crate) const TTL_MS_MAX: u64 = 1_000 * 365 * 24 * 3_600_000;
@@ -48,7 +54,8 @@ pub(crate) struct Input {
 pub(crate) struct Runner {
     context: Context,
     keyspace: KeyspaceSettings,
-    /// Whether a pipeline may announce its writes. Each announcement would count against a quota.
+    /// Whether a pipeline may announce its writes, so that their keys are prepared ahead (see
+    /// `ahead`). Each announcement would count against a quota.
     takes_announcements: bool,
 }
 
@@ -98,7 +105,8 @@ impl Runner {
         .await
     }
 
-    /// Returns the answer to a read that is too cheap to need a turn.
+    /// Returns the answer to a read that is so cheap that it need not wait for a time slice; `None`
+    /// for any other.
     fn try_at_once(&self, program: &Program, key: &ObjectKey, found: &Input) -> Option<Bytes> {
         let ran = self.run_within(program, key.key(), found.clone(), heavy::TRIVIAL, &mut 0);
         Some(ran.ok()?.0)

@@ -1,4 +1,6 @@
-//! The steps by which this node catches up with the other owners, and becomes a proven voter.
+//! The steps by which this node catches up with the other replicas (*owners*) of linearizable keys
+//! (*registers*). It then is a *proven voter*, whose votes count towards a majority. `catch_up`
+//! decides when to take them.
 //!
 //! 1. It raises its *generation*, and a quorum stores that. Proposers then ignore its earlier
 //!    votes, which may still be on their way.
@@ -7,6 +9,9 @@
 //!    [copies](super::copies) the chosen values that it lacks. For each other register that it may
 //!    lack, it runs a round that writes the present value again, at a ballot above every promise.
 //! 4. It promotes itself, unless it has lost data again or the quorums have changed meanwhile.
+//!
+//! A *learner* is an owner that is new or has lost data. A value is *chosen* once a quorum has
+//! accepted it. `planted::is` enables a deliberate bug, in tests only.
 //!
 //! Invariant: the votes of this node count again only after it has all that a quorum had accepted
 //! when the catch-up began. A majority that includes it could otherwise miss a chosen value.
@@ -25,7 +30,8 @@ use super::scan::{Quorum, Reserve, Scan};
 use super::{Registers, digests};
 
 /// Runs the steps of the module for partitions that have the same owners. The caller holds
-/// `catching_up`, and has read the acceptor's `losses`.
+/// `catching_up`, and has read `losses`, the number of demotions so far. A further one voids the
+/// catch-up.
 pub(super) async fn run(
     registers: &Registers,
     view: &Arc<View>,

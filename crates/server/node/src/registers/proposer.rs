@@ -1,4 +1,5 @@
-//! The proposer of CASPaxos, for one register.
+//! The proposer of CASPaxos, for one linearizable key (a *register*). It runs *rounds* among the
+//! key's replicas (*owners*), each in these steps:
 //!
 //! 1. *Prepare:* a quorum of owners promises a new ballot, and reports what it has accepted.
 //! 2. The waiting commands are applied to the value with the highest ballot.
@@ -10,7 +11,9 @@
 //! accepted ballot.
 //!
 //! An owner's *slot* has its promised ballot and accepted value for the key. An owner that may lack
-//! earlier votes is a *learner* until it has caught up; the others are *voters*.
+//! earlier votes is a *learner* until it has caught up; the others are *voters*. The *near owner*
+//! proposes for the callers in its zone while no other node does; see `forward`. `planted::is`
+//! enables a deliberate bug, in tests only.
 //!
 //! Invariant: every outcome, a refusal too, rests on a value that was chosen, and was the latest at
 //! some time after the command arrived. A value that only a minority has accepted may yet be lost.
@@ -365,6 +368,7 @@ impl<'a> Proposer<'a> {
 
     /// Runs rounds that change nothing, until the goal is reached. Returns a promise if it won one.
     async fn rewrite_in_rounds(&mut self, goal: Goal) -> Result<Option<Promise>, Error> {
+        // A ballot above all that this node has seen so far; see `Goal::CaughtUp`.
         let unseen = self.acceptors.registers.ballots.next();
         // On a thin link the deadline is far off, for the sake of one slow attempt.
         let retries_end = Instant::now() + super::scan::TIMEOUT;

@@ -1,9 +1,13 @@
-//! The commands that wait for a key on this node. One round decides many of them, in order.
+//! Queues the commands that wait for a linearizable key on this node. One *round* of Paxos decides
+//! many of them, in order.
 //!
 //! The first command starts a task, which runs rounds until the queue is empty, so that no caller
 //! that stalls or goes away holds up the others. A command stays in the queue through all attempts,
 //! until it is answered or its caller leaves. Before phase 2 sends its effect, it is marked as
 //! *proposed*: from then on another proposer may complete that round, even if this one fails.
+//!
+//! Only a write has a `slot`, in which the key keeps its *receipt*: the answer that its retries
+//! get. The *near owner* is a replica in the caller's zone; see `forward`.
 //!
 //! Invariant: a write that was proposed can only fail as "unknown", and a write that has failed as
 //! "not applied" is never proposed. Marking and leaving both happen under the lock of the queue.
@@ -69,6 +73,7 @@ struct QueueState {
     arrivals: u64,
     /// Whether a task runs rounds for this queue.
     is_served: bool,
+    /// Since when this process has known the lease of the key.
     watch: Watch,
     /// How long the last round took.
     last_round_took: Duration,

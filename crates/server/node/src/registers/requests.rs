@@ -1,8 +1,12 @@
 //! Reads and writes of clients in linearizable keyspaces.
 //!
-//! A read first asks a majority of the owners, and needs a round only if they differ. A write
-//! becomes a function of the register, which the proposer of the key runs in a round. Each write has
-//! a slot and an id, by which the register answers a retry instead of applying it again.
+//! Such a key is a *register*. A read first asks a majority of its replicas (*owners*), and needs a
+//! round of Paxos only if they differ. A write becomes a function of the register, which the
+//! proposer of the key runs in a round.
+//!
+//! The register keeps the answer to a write, its *receipt*, in a *slot* that the idempotency key
+//! names. With the id of the write, it so answers a retry instead of applying it again. To *settle*
+//! a write is to get its receipt, or else to keep it from being applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +64,7 @@ pub(super) enum Wanted {
     ValueAndAnswers,
 }
 
+/// Reads a register: on the fast path, else by whole votes, and else by a round.
 pub(super) async fn read(
     registers: &Arc<Registers>,
     key: &ObjectKey,
@@ -122,7 +127,8 @@ async fn read_by_proposer(
     }))
 }
 
-/// The context of the request has no effect: there are no siblings to tell apart.
+/// Serves a write or a delete. The context of the request has no effect: there are no siblings to
+/// tell apart.
 pub(crate) async fn put(registers: &Arc<Registers>, write: WriteCall) -> Result<Reply, Error> {
     let request = &write.request;
     let (deadline, _permit) = registers.coordinator.reserve(request.options.timeout)?;
@@ -175,6 +181,7 @@ pub(super) fn command(call: Call, repeated: bool, age: Option<Duration>, now: &N
     command.is_retry = repeated;
     let age_ms = match age {
         Some(age) => age.as_millis().try_into().unwrap_or(u64::MAX),
+        // A retry that does not tell its age is taken to be half an idempotency window old.
         None => now.window_ms / 2 * u64::from(repeated),
     };
     let earliest_ms = now.bounds_ms.map_or(0, |(earliest_ms, _)| earliest_ms);
@@ -200,6 +207,8 @@ pub(super) async fn decide(
         }
     };
 
+    // A key of the form `@slot/NAME/NUMBER` reuses the slot of its name, and any other key has a
+    // slot of its own. The seed keeps the two forms apart.
     let (name, number) = Ticket::parse(&slot).unwrap_or((&slot, 0));
     command.slot = Some(xxh3_64_with_seed(name, (name.len() == slot.len()).into()));
     command.number = number;
@@ -311,7 +320,8 @@ pub(super) fn applied(
     })
 }
 
-/// In a cluster with fewer than N members, a majority of the owners may be fewer copies than promised.
+/// Fails if the cluster has fewer members than a majority of N. A majority of the owners would then
+/// be fewer copies than promised.
 pub(super) fn check_copies(registers: &Registers) -> Result<(), Error> {
     let view = registers.cluster.view();
     let ring = view.read_ring();
@@ -327,8 +337,8 @@ pub(super) fn check_copies(registers: &Registers) -> Result<(), Error> {
     Ok(())
 }
 
-/// Covers value, amount and condition, so that another write with the same idempotency key is not
-/// taken for applied. Earlier releases compute the same for a put.
+/// Returns the id of a write. It covers value, amount and condition, so that another write with the
+/// same idempotency key is not taken for applied. Earlier releases compute the same for a put.
 fn write_id(key: &Bytes, write: &WriteCall) -> u64 {
     let mut seed = write.if_version.unwrap_or(u64::MAX);
     if let Some(increment) = increment_of(write) {

@@ -1,5 +1,10 @@
-//! Reads registers for a backup, and brings them back. Their versions are fencing numbers, so they
-//! must go on above the old ones, whatever the clocks of the two clusters say.
+//! Reads linearizable keys (*registers*) for a backup, and brings them back. Their versions are
+//! fencing numbers, so they must go on above the old ones, whatever the clocks of the two clusters
+//! say.
+//!
+//! The version of a write comes from its Paxos *ballot*. The *floor* of a partition is the promised
+//! ballot of all keys without a record, so raising it raises their next versions. An *owner* is a
+//! replica.
 
 use std::sync::Arc;
 use std::time::Duration;

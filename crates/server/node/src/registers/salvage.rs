@@ -1,8 +1,11 @@
-//! Recovers the registers of *orphaned* partitions: all their owners are being removed.
+//! Recovers the linearizable keys (*registers*) of *orphaned* partitions: those whose replicas
+//! (*owners*) are all being removed.
 //!
-//! Former owners [keep](super::local::release_unowned) their copies in that case, as learners. Each
-//! successor asks every remaining node, takes the copy with the highest ballot, and reports that
-//! later writes may be lost. It then catches up as usual.
+//! Former owners [keep](super::local::release_unowned) their copies in that case, as *learners*,
+//! whose votes do not count. Each new owner (*successor*) asks every remaining node, takes the copy
+//! with the highest ballot, and reports that later writes may be lost. It then catches up as usual.
+//!
+//! `planted::is` enables a deliberate bug, in tests only.
 //!
 //! Invariant: a round in an orphaned partition needs the answer of its own proposer, which must
 //! have salvaged it. Otherwise the empty successors would agree that the key does not exist.
@@ -110,6 +113,7 @@ async fn fetch(
     loop {
         let page = match ask(&acceptors, from, &wanted).await {
             Ok(page) => page,
+            // An earlier release does not know this request.
             Err(error) if error == answer::unknown() => return Ok(()),
             Err(error) => {
                 return Err(ReplicaError::Failed(format!(
@@ -141,6 +145,7 @@ pub(super) async fn ask(
     call_until_stalled(TIMEOUT, progress, peer_request).await
 }
 
+/// Stores a copy if it has a higher accepted ballot than this node's.
 fn take(registers: &Registers, view: &View, copy: &KeptCopy) -> Result<(), ReplicaError> {
     let key = ObjectKey::decode(&copy.key)?;
     let id = view.current.partition_of(key.token());

@@ -1,11 +1,17 @@
-//! Compares the registers of partitions with the same owners, page by page.
+//! A *scan* compares the linearizable keys (*registers*) of partitions that have the same replicas
+//! (*owners*), page by page. The catch-up and the periodic sweep use it.
 //!
 //! Each page is read from all live owners, because its purpose is to find those that differ. They
 //! must be a quorum in each partition, so that every chosen value is listed by at least one of
 //! them. The caller then runs a round for each key on which they disagree.
 //!
-//! While the next ring is filling, an old owner compares only the old owners. Each newcomer fills
-//! its own gaps, and further proposers would only outbid it.
+//! In a membership change the next ring is *filling* while its owners may lack values. Until that
+//! ends, an old owner compares only the old owners. Each newcomer fills its own gaps, and further
+//! proposers would only outbid it.
+//!
+//! A value is *chosen* once a quorum has accepted it. The *voter state* of an owner tells whether
+//! its votes count in a partition, and has its *floor*: the promised ballot of all keys without a
+//! record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +36,7 @@ use crate::local::problems::redaction::KeyName;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest pause after a slow round has failed.
 const BACK_OFF_MAX: Duration = Duration::from_secs(300);
+/// Greatest number of partitions in one group.
 const PARTITIONS_MAX: usize = 256;
 pub(super) const ROUNDS_AT_ONCE: usize = 16;
 /// Limit of the rounds of all groups together. Each holds the values of all owners in memory.
@@ -66,7 +73,7 @@ pub(super) async fn for_each_group<F: Future<Output = Result<(), ReplicaError>>>
     results.into_iter().collect()
 }
 
-/// Returns whether no round can write the key any more.
+/// Returns whether the key's keyspace was dropped or cleared since, so that no round can write it.
 pub(super) fn has_ended(registers: &Registers, key: &ObjectKey) -> bool {
     registers.keyspaces.has_ended(key.keyspace())
 }
@@ -99,7 +106,8 @@ pub(super) enum Quorum {
     OfOwners,
 }
 
-/// Whether the rounds and copies of this node may use the reserve of its disk.
+/// Whether the rounds and copies of this node may use the *reserve*, the disk space that ordinary
+/// writes must leave free.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reserve {
     Kept,

@@ -1,4 +1,6 @@
-//! Phase 2 for a large value, in which the other owners get only what has changed.
+//! Phase 2 of Paxos (the *accept*) for a large value of a linearizable key. The other replicas
+//! (*owners*) get only *splices*: the byte ranges in which it differs from the value that phase 1
+//! has found.
 //!
 //! An owner that has accepted the value from phase 1 applies the splices to it. Any other owner
 //! casts no vote, and gets the whole value. So each accepts exactly what a plain accept would make

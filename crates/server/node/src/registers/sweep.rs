@@ -1,11 +1,14 @@
-//! The periodic upkeep of registers. The first live owner of each partition does it, in the ring
-//! that reads go to:
+//! The periodic upkeep of linearizable keys (*registers*). The first live replica (*owner*) of each
+//! partition does it, in the ring that reads go to:
 //!
 //! 1. It compares its digest of the partition with those of the other owners.
 //! 2. It tells all owners to *forget* the registers that were deleted long ago: to delete their
 //!    records, and raise the floor instead.
 //! 3. It reads the registers whose ttl is over, which makes a round delete their values.
 //! 4. Where digests differ, it compares the registers, and runs a round for each that differs.
+//!
+//! A *digest* is a hash of the ballots in a partition, and its *floor* is the promised ballot of
+//! all keys without a record. A *round* is one of Paxos.
 //!
 //! Invariant: a register is forgotten only if all its owners have the same delete, during a
 //! membership change those of both rings. An owner that has missed the delete would otherwise bring
@@ -113,6 +116,7 @@ async fn sweep(
             .outline(view.current.as_ref(), *id, due_ms)?;
         match &own {
             Some(own) if theirs.all_match(index, own) => {
+                // Only then is it certain that every owner has these deletes.
                 if live.len() == all_owners {
                     forget(&acceptors, own.deleted.clone()).await;
                 }

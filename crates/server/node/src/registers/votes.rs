@@ -1,10 +1,14 @@
-//! Casts this node's read votes for all registers of some partitions at once, as a backup needs
-//! them. They come from a *walk*: one pass over the records of the store.
+//! Casts this node's read votes for all linearizable keys (*registers*) of some partitions at once,
+//! as a backup needs them. They come from a *walk*: one pass over the records of the store.
 //!
 //! They are the votes that the [fast path](super::fast_path) casts key by key, so equal digests of
 //! a majority show that their value is chosen. But a walk takes no lock. So the voter state of a
 //! partition is read before and after it: a node that loses a vote is a learner until it has raised
 //! its generation.
+//!
+//! A *digest* is a hash of a vote. A *proven voter* has caught up since its last start, and a
+//! *learner* has lost votes. The *generation* of a node grows with each catch-up, and the *epoch*
+//! with the stages of membership changes.
 //!
 //! Invariant: a register has a digest only if this node was a proven voter with the same generations
 //! throughout the walk, has synced all that it has read, and is in no later epoch than the reader.
