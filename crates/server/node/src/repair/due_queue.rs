@@ -1,6 +1,8 @@
 //! The queue of the tombstones whose next step of garbage collection is due soon, by due time.
 //!
 //! It is only in memory. What it lacks is found again in the store's index of tombstones.
+//!
+//! A tombstone is identified by the hash of its state. `tombstone_gc` takes the steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

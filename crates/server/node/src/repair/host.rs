@@ -83,6 +83,8 @@ impl Host for RepairHost {
         }
     }
 
+    /// Copies from a long-aborted join could bring deleted keys back, and are not sent; see
+    /// `joiner_copies`.
     fn strays(&self, view: &View) -> Result<Strays, dynamokv_storage::Error> {
         Ok(match joiner_copies::too_old(&self.base, view)? {
             None => Strays::Send,

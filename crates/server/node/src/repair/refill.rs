@@ -1,8 +1,12 @@
-//! Refill of a node that may lack writes that it has acknowledged. Its copy of a partition does not
-//! count in reads until it was compared with enough other owners that one of them has every
-//! acknowledged write, or with all of them.
+//! Decides when the refill of a node is finished. A refill follows if the node may lack writes that
+//! it has acknowledged. Its copy of a partition does not count in reads until anti-entropy has
+//! compared it with enough other replicas (*owners*) that one of them has every acknowledged write,
+//! or with all of them.
 //!
 //! The owners in this node's zone get the first attempt, so that other zones send only the rest.
+//!
+//! `View::forgotten` has the partitions that still await their refill. An owner is *whole*, or
+//! complete, if it is not being refilled itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;

@@ -3,6 +3,8 @@
 //!
 //! It serves a put or delete that replaces all present values, a put that keeps the present TTL,
 //! and a *touch*, which gives the present value a new TTL.
+//!
+//! `Degrade` says whether a read may go on with too few replicas (*owners*).
 
 use std::time::Duration;
 

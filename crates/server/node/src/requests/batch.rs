@@ -1,6 +1,9 @@
 //! Serves the requests that arrive together: the gets as one batch of the coordinator, the puts as
 //! another, the reads of Redis strings with siblings as a third, and each request that needs
 //! further steps in a future of its own.
+//!
+//! A *program* is a list of Redis commands for one key. The `Gate` applies the rules that each
+//! request must pass.
 
 use std::sync::Arc;
 
@@ -22,6 +25,7 @@ use super::ordinary::write_options;
 use super::{Arrival, Gate, programs};
 use crate::objects::{Call, ProgramCall, Reply, Responder, parse};
 
+/// Returns the outcomes as they complete, each with the index of its request.
 pub(super) fn serve<'a>(
     gate: &'a Gate,
     caller: &'a dyn Caller,
@@ -99,6 +103,8 @@ impl<'a> Dispatcher<'a> {
             return;
         }
 
+        // Some requests are for the node or a keyspace, and not for a key. They do not go through
+        // `parse`.
         let authorized = self.caller.authorize(&request);
         if authorized.is_ok()
             && let Some(probe) = Probe::of(&request)
@@ -238,6 +244,7 @@ impl PendingReply {
         self.responder.key()
     }
 
+    /// Turns the reply into the client's outcome, and counts the request.
     pub(super) fn close(self, gate: &Gate, reply: Result<Reply, Error>) -> (usize, Outcome) {
         let mut outcome = reply.map(|reply| self.responder.respond(reply));
         if (self.last_writer || self.has_deadline)
@@ -252,6 +259,7 @@ impl PendingReply {
         )
     }
 
+    /// Serves the request by a future of its own, outside of any batch.
     pub(super) fn alone<'a>(
         self,
         gate: &'a Gate,

@@ -1,4 +1,5 @@
-//! Creates a keyspace for a client. No metric or quota counts that.
+//! Creates a keyspace for a client library, by the same command as an operator's `keyspace create`.
+//! No metric or quota counts this request.
 
 use bytes::Bytes;
 use dynamokv_api::{
@@ -39,6 +40,7 @@ impl Gate {
         let changed = commands::change(core, &core.metadata, &changes, within).await;
 
         let now = core.keyspaces.by_name(keyspace);
+        // A keyspace is pending while the members check that it is empty.
         let is_open = core.keyspaces.is_created(keyspace) && !now.pending;
         let failure = |kind, message| Failure::new(kind, Reason::Other, message);
 

@@ -1,5 +1,6 @@
-//! [`DataPath`] holds the components that the reads and writes of clients use. Its helpers charge
-//! the waits for the local disk to the timeout of a request.
+//! [`DataPath`] holds the components that the reads and writes of clients use. Its helpers take the
+//! waits for the local disk off the timeout of a request. A *view* is this node's picture of the
+//! ring, and its *fence* tells how recent that is.
 
 use std::sync::Arc;
 use std::time::Duration;

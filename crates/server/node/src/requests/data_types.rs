@@ -2,6 +2,9 @@
 //!
 //! No record names them. The search reads a few items, and skips the rest of each type that it has
 //! found. A small key takes one read.
+//!
+//! The *lifetime* is the item with the expiry of a whole counter, set or map, and hides the
+//! elements that have expired. A *stamp* is the expiry that a write of a counter carries itself.
 
 use std::collections::BTreeSet;
 

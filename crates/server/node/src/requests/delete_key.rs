@@ -1,8 +1,8 @@
 //! Deletes all data of a key: its value, then its items, then its counter, set or map. Also finds
 //! what the delete of a value alone leaves.
 //!
-//! The cursor is the sort key at which the delete goes on. That of an element means that the items
-//! are done.
+//! The cursor is the sort key at which the delete goes on. The sort key of an element means that
+//! the items are done.
 
 use bytes::Bytes;
 use dynamokv_api::{Deleted, KeyspaceSettings};

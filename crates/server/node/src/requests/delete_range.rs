@@ -1,4 +1,7 @@
 //! Deletes a range of items: reads it page by page, and deletes each item with the context read.
+//!
+//! A request that runs out of time returns the sort key at which the next one goes on.
+//! `planted::is` enables a deliberate bug, in tests only.
 
 use dynamokv_api::{Deleted, KeyspaceSettings};
 use dynamokv_coordinator::{Degrade, Error, ErrorKind, Options, PutRequest};
@@ -115,6 +118,7 @@ impl Deletion<'_> {
                 value: None,
                 content_type: None,
                 context: match state.context() {
+                    // An item whose copies are all damaged has no context, but a delete needs one.
                     context if context.is_empty() => lost::context(self.core.me),
                     context => context.clone(),
                 },

@@ -3,6 +3,10 @@
 //! [`Gate::admit`] applies the rules, which the [parent module](super) lists in their order. It
 //! returns an [`Admitted`], whose [`run`](Admitted::run) reads or writes. So no request reaches the
 //! data unchecked.
+//!
+//! A *program* is a list of Redis commands for one key. An *incarnation* is one numbered life of a
+//! keyspace, which a drop or a clear ends. To *settle* a write is to learn its outcome, or else to
+//! keep it from being applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +71,7 @@ impl Gate {
         let admitted = core.keyspaces.admit(call.keyspace(), is_plain_write);
         let (mut keyspace, later) = admitted.map_err(|it| self.refusal_of(call.keyspace(), it))?;
         adjust(&mut keyspace);
+        // Clients name only the keyspace, so direct the call to its present incarnation.
         if let Some(incarnation) = later {
             call.move_to(incarnation);
         }

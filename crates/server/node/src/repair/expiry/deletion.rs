@@ -1,8 +1,10 @@
-//! Deletes expired values.
+//! The worker that deletes the expired values of keys that are not linearizable.
 //!
 //! The first live replica of a key deletes them like a client that has read them: a newer value
-//! stays, and the tombstone prevents that a replica which was away brings them back. If the first
+//! stays, and the tombstone keeps a replica that was away from bringing them back. If the first
 //! replica does not delete them, the next one does so a minute later.
+//!
+//! `planted::is` enables a deliberate bug, in tests only.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -97,6 +99,7 @@ async fn delete(base: &Base, key: ObjectKey, now_ms: u64, worker: &Worker) -> bo
         return false;
     };
     let (age, keyspace) = base.keyspaces.find(key.keyspace());
+    // The key is not of the present life of its keyspace, for example from before a clear.
     if age.is_ne() {
         return false;
     }

@@ -3,6 +3,10 @@
 //! The clock of a node gives an interval that contains the true time. A TTL is counted from the end
 //! of that interval at the write. The value is hidden once the start of the interval has reached
 //! its expiry time. So it never expires early, whichever node answers.
+//!
+//! The *lifetime* of a counter, set or map is the item with the expiry of the whole key. A *stamp*
+//! is the expiry that a write of a counter carries itself. `planted::is` enables a deliberate bug,
+//! in tests only.
 
 pub(crate) mod deletion;
 
@@ -94,7 +98,7 @@ pub(crate) fn hidden_until_ms(clock: &Clock) -> Result<u64, Error> {
     }
 }
 
-/// As [`visible`], after a write that was [admitted](admit).
+/// As [`visible`], but never fails. For the state after a write that `check_clock` has admitted.
 pub(crate) fn visible_after_write(clock: &Clock, state: State) -> State {
     hide_expired(state, clock.read().time.earliest_ms)
 }

@@ -4,9 +4,9 @@
 //! would bring a deleted value back once the tombstone is gone. [`ask`] sends the requests, and
 //! [`answer`](super::answer) is the other side.
 //!
-//! The sweep of expired counters, sets and maps asks in the same way. The
-//! *lifetime* of such a key is the record that holds its expiry time. A member may hold an
-//! *extension*: a later expiry time that has not reached the owners yet.
+//! The sweep of expired counters, sets and maps asks in the same way. The *lifetime* of such a key
+//! is the record that holds its expiry time. A member may hold an *extension*: a later expiry time
+//! that has not reached the owners yet. `planted::is` enables a deliberate bug, in tests only.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
 //! Answers the *collector* of a partition: the owner that garbage-collects its tombstones.
 //!
 //! The collector asks each member to confirm that it holds nothing older than a tombstone, and
-//! later to delete the tombstone. The [parent module](super) has the steps.
+//! later to delete the tombstone. The [parent module](super) has the steps. A record is *obsolete*
+//! if all values that it has or replaces have expired. The *lifetime* of a counter, set or map is
+//! the item with the expiry of the whole key.
 
 use std::ops::ControlFlow;
 

@@ -20,6 +20,9 @@
 //! 4 among the live members. Fallbacks then delete their copies and hints too. Other tombstones
 //! leave the due queue until the [`Presence`] changes.
 //!
+//! A tombstone is *obsolete* if all values that it replaces have expired, and an *owner* is a
+//! replica. `planted::is` enables a deliberate bug, in tests only.
+//!
 //! Invariant: a tombstone that is not obsolete is deleted only after every member has agreed,
 //! durably, under one ring and with no membership change open. `docs/internals/deletes.md` shows for each
 //! place of an old value why that is enough.

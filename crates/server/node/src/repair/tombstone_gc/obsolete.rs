@@ -1,5 +1,8 @@
 //! Decides from when on a record is *obsolete*: all values that it has, replaces or hides have
-//! expired, on whichever node they are. It does no I/O.
+//! expired, on whichever node they are. Such a record can be collected while a member is down.
+//!
+//! A *cut* is the mark by which a last-writer-wins write removes all earlier values, seen or not. A
+//! *touch* gives a value a new TTL. `planted::is` enables a deliberate bug, in tests only.
 //!
 //! Invariant: readers get the same values with an obsolete record and without it, whatever an absent
 //! member brings back. `docs/internals/deletes.md` has the argument.
@@ -22,11 +25,13 @@ pub(super) fn expired_by_ms(state: &State, keyspace: &KeyspaceSettings) -> Optio
     let times = state.values().map(|(_, value)| value.time);
     let written_ms = times.chain(context.latest()).max()?.millis();
 
+    // While the keyspace is still being created, it may have values that `ttl-max` never bounded.
     let ttl_max_s = keyspace.ttl_max_s.filter(|_| !keyspace.pending);
     let after_ttl_max = |ms: u64| ms.checked_add(ttl_max_s?.get().checked_mul(1_000)?);
 
     match context.expires_by_ms() {
         Some(mark_ms) if !hides_unseen(state, keyspace) => Some(mark_ms),
+        // The context knows nothing of unseen values, so only `ttl-max` bounds their expiry.
         Some(mark_ms) => Some(mark_ms.max(after_ttl_max(written_ms)?)),
         // A touch keeps the time of its value, so only its expiry shows how late it may have been.
         None if context.cut().is_none() => after_ttl_max(written_ms.max(lives_until(state))),

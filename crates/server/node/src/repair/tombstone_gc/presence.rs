@@ -2,6 +2,7 @@
 //! without the others.
 //!
 //! The *collector* of a partition is the owner that collects its tombstones: the first live one.
+//! `planted::is` enables a deliberate bug, in tests only.
 
 use std::collections::BTreeSet;
 

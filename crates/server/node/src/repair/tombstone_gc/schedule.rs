@@ -6,7 +6,9 @@
 //! - The key has only ever had values that expire, all have expired, and their writes can no longer
 //!   be retried. The tombstone is *harmless* to lose then, and needs no earlier confirmation.
 //!
-//! Both need all members. Without some, a tombstone is due when it is [obsolete](super::obsolete).
+//! Both need all members. Without some, a tombstone is due when it is [obsolete](super::obsolete):
+//! all values that it replaces have expired. A member *confirms* a tombstone by stating that it
+//! holds nothing older. `planted::is` enables a deliberate bug, in tests only.
 //!
 //! Invariant: at each of these times, no disk that may still be restored has a deleted value that a
 //! reader would get.
@@ -105,7 +107,8 @@ impl Schedule<'_> {
 
     /// Returns the time until a record is obsolete, or `None` if it may never be.
     fn obsolete_in(&self, key: &ObjectKey, state: &State) -> Option<Duration> {
-        // The own end of a string proves nothing while it is there: its lifetime may override that.
+        // A Redis string carries an expiry of its own. That proves nothing while the string is
+        // there, since the expiry of its whole key may override it.
         if crdt::is_element(key) && lives_until(state) == u64::MAX {
             return None;
         }

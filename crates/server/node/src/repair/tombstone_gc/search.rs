@@ -1,6 +1,6 @@
-//! Searches the index for tombstones that the due queue lacks: those from before a start or a
-//! change of the live members, those that were not due for a long time, and those for which it had
-//! no capacity left.
+//! Searches the store's index of tombstones for those that the *due queue*, the collector's
+//! schedule in memory, lacks: those from before a start or a change of the live members, those that
+//! were not due for a long time, and those for which it had no capacity left.
 //!
 //! A pass goes through the partitions that this node collects, a page at a time, and adds the
 //! tombstones that are due before the next pass. So the due queue may forget any tombstone: that

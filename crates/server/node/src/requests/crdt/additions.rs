@@ -4,6 +4,9 @@
 //! read checks each addition and gives its reply; the coordinator of the write counts the sum. All
 //! callers drive the batch, so it goes on if some of them leave.
 //!
+//! A batch waits for its *turn*, the lock of its element at this node (see `locks`). `planted::is`
+//! enables a deliberate bug, in tests only.
+//!
 //! Invariant: a caller is told "not applied" only if its amount is in no write.
 
 use std::collections::BTreeMap;
@@ -246,6 +249,8 @@ impl CrdtRequest<'_> {
                     response.elements.extend(element);
                     addition.answer(Ok(response));
                 }
+                // The write had the earliest deadline of the batch, so the others get another
+                // round.
                 Err(error) if is_late(error) && addition.deadline_ms != earliest_ms => {
                     addition.is_sent.store(false, SeqCst);
                     left.push(addition);
@@ -304,6 +309,7 @@ impl CrdtRequest<'_> {
         Ok(seen)
     }
 
+    /// Writes the sum of a batch as one addition, after renewing the expiry of the key.
     async fn write_sum(
         &mut self,
         kind: Kind,

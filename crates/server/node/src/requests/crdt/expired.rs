@@ -1,4 +1,6 @@
-//! Removes the elements of a key that its [`Lifetime`] hides.
+//! Removes the expired elements of a counter, set or map. The [`Lifetime`] of such a key is an item
+//! with its expiry. Its *start* is when the key last expired, and it *hides* the siblings that were
+//! written before then.
 //!
 //! Invariant: a sibling from after the start of the lifetime stays. So any number of removals may
 //! run at once, and as late as they like.
@@ -17,12 +19,13 @@ use crate::repair::expiry::deletion;
 use crate::requests::data_path::DataPath;
 use crate::requests::items::{self, OnLoss, Scope};
 
+/// The removal of the expired elements of one key.
 pub(super) struct Removal<'a> {
     pub(super) core: &'a DataPath,
     pub(super) keyspace: &'a KeyspaceSettings,
     pub(super) key: &'a ObjectKey,
     pub(super) lifetime: Lifetime,
-    /// Its mode and timeout hold for the writes too.
+    /// The options of the reads. Their mode and timeout hold for the writes too.
     pub(super) read: Options,
     pub(super) w: Option<usize>,
 }

@@ -2,6 +2,13 @@
 //!
 //! The check takes no lock, so concurrent writes can give a key several types. Each of them then
 //! works as if it were alone.
+//!
+//! No record names the type: a key has the types of which it has elements. The check takes the
+//! cheapest proof first: an element that the request has read, then a *type sample* (one remembered
+//! element), and last a *scan* of the key at a quorum.
+//!
+//! The *lifetime* of a key has its *end*, when it expires, and its *start*, before which all
+//! elements have expired. A *plain value* is an ordinary value under the same key.
 
 use bytes::Bytes;
 use dynamokv_api::crdt::Kind;
@@ -18,7 +25,7 @@ use crate::repair::expiry;
 use crate::requests::data_types::Search;
 use crate::requests::ordinary;
 
-/// A read for a check leaves most of the time to the write after it.
+/// A read for a check gets the time that is left divided by this, and so leaves most to the write.
 const CHECK_SHARES: u32 = 4;
 
 /// What a request has gathered for the check.
@@ -76,6 +83,8 @@ impl CrdtRequest<'_> {
         }
 
         let is_write = purpose == Purpose::Write;
+        // A write must not take over the expiry of a key whose elements are all gone, and only a
+        // scan shows that.
         let needs_quorum = is_write && self.may_inherit_end();
         if !needs_quorum && Box::pin(self.confirms_own_element(kind)).await {
             return Ok(());

@@ -2,7 +2,11 @@
 //!
 //! The lifetime is the item that holds the expiry time of a whole counter, set or map: its *end*.
 //! Its *start* is when the key last expired, and the elements from before the start are hidden. An
-//! *extension* moves the end to a later time.
+//! *extension* moves the end to a later time. A key is *vacant* if it has no elements, and a *life*
+//! is the time from one start to the next expiry.
+//!
+//! A Redis *string* is stored as the bytes of a counter, and a *save* sets one that must exist.
+//! Strings and additions carry a *stamp* with the end that the key had when they were written.
 //!
 //! Invariant: a write changes the lifetime before its elements, and is timed within that lifetime.
 //! So its elements expire with the key, and never by an earlier expiry. It removes nothing that has
@@ -34,7 +38,7 @@ use crate::repair::expiry;
 
 /// Greatest number of nodes that a write asks for an extension of an expired key.
 const ASKED_MAX: usize = 12;
-/// That peer request may take the time that is left, divided by this number.
+/// Asking them may take the time that is left, divided by this number.
 const PEER_REQUEST_SHARES: u32 = 8;
 
 /// What a request knows of the lifetime of its key.
@@ -116,6 +120,7 @@ impl CrdtRequest<'_> {
         Ok(())
     }
 
+    /// Derives from the stored item the lifetime that holds now, and whether the key has expired.
     fn judge(&mut self, state: &State) -> Result<(), Error> {
         let stored = Lifetime::of(state);
         self.lifetime.current = expiry::current(&self.core.clock, stored)?;
@@ -204,7 +209,8 @@ impl CrdtRequest<'_> {
         after
     }
 
-    /// Returns whether the lifetime was read, so that a stamp holds unless that overrides it.
+    /// Returns whether the lifetime was read, and no read of this request was degraded. Only then
+    /// is it known whether it overrides a stamp.
     pub(super) fn knows_lifetime(&self) -> bool {
         self.lifetime.state.is_some() && !self.response.degraded
     }
@@ -253,6 +259,7 @@ impl CrdtRequest<'_> {
         self.lifetime.current.end != End::Unset && self.sliding_ttl().is_none()
     }
 
+    /// Returns the keyspace's `crdt-ttl`, by which each write extends its key.
     pub(super) fn sliding_ttl(&self) -> Option<Duration> {
         self.core.metadata.crdt_ttl(self.key.keyspace())
     }
@@ -377,7 +384,8 @@ impl CrdtRequest<'_> {
         self.refusal(ErrorKind::NotApplied, Reason::Unavailable, message)
     }
 
-    /// Serves [`Action::Expire`](dynamokv_api::crdt::Action::Expire).
+    /// Serves [`Action::Expire`](dynamokv_api::crdt::Action::Expire): sets or removes the end of
+    /// the key.
     pub(super) async fn expire(&mut self, expiry: Expiry) -> Result<(), Error> {
         let end = self.check_expiry(expiry)?;
         if let Some(reply) = self.ask_lifetime(Purpose::Remove).await {
@@ -437,9 +445,11 @@ impl CrdtRequest<'_> {
         }
     }
 
-    /// Counts from the latest time that it may be, so that the key never expires early.
+    /// Returns the end that lies `ttl` ahead. Counts from the latest time that it may be, so that
+    /// the key never expires early.
     pub(super) fn end_after(&self, ttl: Duration) -> Result<End, Error> {
         let clock = &self.core.clock;
+        // Fails if the clocks differ too much to tell the time.
         expiry::hidden_until_ms(clock)?;
 
         let from_ms = clock

@@ -1,8 +1,11 @@
-//! Lets the requests for one key take turns at this node.
+//! Lets the requests for one counter, set or map take turns at this node.
 //!
 //! A write reads before it writes, so two at once would each miss the other. Each request therefore
 //! states a [`Claim`], and begins once no earlier request has a claim that conflicts with it. Those
 //! that cannot change each other's replies run together, and share messages and syncs.
+//!
+//! A Redis *string* is stored as the bytes of a counter, and a *save* sets one that must exist. The
+//! *end* of a key is its expiry time.
 //!
 //! Invariant: of two requests with conflicting claims, the later one is granted only after the
 //! earlier one has ended. The wait is bounded, so that one stuck request does not stop its key.
@@ -76,6 +79,8 @@ impl Claim {
     /// Returns the claim of a plain string, or of a save. Of two in one millisecond, either may
     /// stay, with the later of their ends. So only those of one kind and expiry share a turn.
     fn of_string(expiry: Option<Expiry>, is_save: bool) -> Self {
+        // Encode the expiry and the kind as one number. Only equal numbers give claims that do not
+        // conflict.
         let code = match expiry {
             None => 0,
             Some(Expiry::After(ttl)) => ttl.as_millis() << 2 | 1,
@@ -106,6 +111,7 @@ impl Claim {
             .iter()
             .fold(0, |bits, name| bits | bit_of(name.as_ref()));
 
+        // Listings and gets of several elements must not see half of this write.
         let scans = if names.len() > 1 { SCAN } else { 0 };
         Self::new(own_kind | named, other_kinds | named | scans)
     }

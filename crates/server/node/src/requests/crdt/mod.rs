@@ -8,6 +8,8 @@
 //!
 //! An *element* is a counter, a member of a set or a field of a map, and is stored as one item. The
 //! *lifetime* of a key is one more item, which holds the expiry time of the whole key.
+//!
+//! A request waits for its *turn* among those for its key. The *end* of a key is its expiry time.
 
 pub(super) mod additions;
 pub(super) mod expired;
@@ -179,6 +181,7 @@ struct CrdtRequest<'a> {
     key: ObjectKey,
     /// The type that the request names.
     kind: Option<Kind>,
+    /// Whether a get of a counter may return a Redis string that is no number.
     accepts_string: bool,
     attempt: Attempt,
     time: TimeLeft<'a>,

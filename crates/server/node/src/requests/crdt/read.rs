@@ -1,4 +1,9 @@
-//! Reads elements, by their names or in pages.
+//! Reads the elements of a counter, set or map, by their names or in pages, both for a client and
+//! before a write.
+//!
+//! The *lifetime* is the item with the expiry of the whole key, and hides the elements that have
+//! expired. The first read takes it along, and may also take a *type sample*: a known element that
+//! proves the type of the key. A *stamp* is the expiry that a write of a counter carries itself.
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{ELEMENTS_MAX, Element, Kind};
@@ -227,7 +232,8 @@ impl CrdtRequest<'_> {
             options: self.read_options(purpose.shares())?,
         };
 
-        // A delete takes the expired elements too, which an unseen extension would bring back.
+        // A delete takes the expired elements too, which an unseen extension of the expiry would
+        // bring back.
         let (on_loss, lifetime) = match purpose {
             Purpose::Answer => (OnLoss::Fail, self.lifetime.current),
             Purpose::Write | Purpose::Remove => (OnLoss::List, Lifetime::default()),
@@ -282,6 +288,7 @@ impl CrdtRequest<'_> {
         };
         replies.sort_by_key(|(index, _)| *index);
 
+        // The replies have the order of `wanted`: the elements, the type sample, the lifetime.
         if lifetime.is_some()
             && let Some((_, reply)) = replies.pop()
         {
@@ -308,6 +315,8 @@ impl CrdtRequest<'_> {
         Ok(seen)
     }
 
+    /// Turns the reply for one element into what the request has seen, without the expired
+    /// siblings.
     pub(super) fn interpret(
         &mut self,
         key: ObjectKey,
@@ -351,13 +360,15 @@ impl CrdtRequest<'_> {
         })
     }
 
+    /// Returns whether the request goes on even if too few replicas have answered its read.
     fn goes_on_unread(&self, purpose: Purpose) -> bool {
         purpose == Purpose::Write && self.options.mode == QuorumMode::Sloppy
     }
 }
 
 impl Purpose {
-    /// A read before a write leaves half of the time to that.
+    /// Returns by what to divide the time that is left for a read. One before a write leaves half
+    /// to that.
     pub(super) fn shares(self) -> u32 {
         if self == Self::Answer { 1 } else { 2 }
     }

@@ -1,8 +1,12 @@
 //! Counts the elements of a set or map where they are stored.
 //!
-//! As many owners as a read asks send the [sums](ElementSum) of their spans. Between two cuts that
-//! all of them have made, equal hashes prove equal elements, so a merge would find the count of any
-//! one owner. The other parts are read and merged page by page, and so is a degraded range.
+//! Each replica (*owner*) divides its elements into *spans*, which end at *cuts*. R owners send the
+//! [sum](ElementSum) of each span: a count and a hash. Between two cuts that all of them have made,
+//! equal hashes prove equal elements, so a merge would find the count of any one owner. The other
+//! parts are read and merged page by page, and so is a degraded range.
+//!
+//! The *lifetime* is the item with the expiry of the whole key, and hides the elements from before
+//! its start. `planted::is` enables a deliberate bug, in tests only.
 //!
 //! Invariant: the result is that of merging all pages of those owners.
 
@@ -278,8 +282,8 @@ struct Total {
     has_hidden: bool,
 }
 
-/// Cuts the beginning of a range that has this `end` where all owners have. Returns at least one
-/// part, and joins neighbours of one kind.
+/// Divides the beginning of a range, which ends at `end`, at the cuts that all owners share.
+/// Returns at least one part, and joins neighbours that are both counted or both unknown.
 fn parts_of(owners: &[Sums], end: &Bytes, lifetime: Lifetime) -> Vec<Part> {
     let is_cut_by = |owner: &Sums, to| owner.spans.binary_search_by_key(&to, |it| &it.to).is_ok();
     let cuts = owners.iter().take(1).flat_map(|first| &first.spans);

@@ -1,7 +1,12 @@
-//! Sets the string of a Redis client: the bytes of a counter, and the lifetime of its key.
+//! Serves `SET` of Redis in a keyspace with siblings. The *string* is stored as the bytes of a
+//! counter, and its expiry time (*end*) in the *lifetime*, one more item of the key.
 //!
 //! These are two writes with one time, so the string that wins a merge has its own expiry. The
-//! string also has a [`Stamp`].
+//! string also has a [`Stamp`], which repeats its end.
+//!
+//! A *save* is a `SET` with `XX`, whose key must exist. The *start* of a lifetime hides all earlier
+//! writes. A request's *turn* is its lock on the key at this node. `planted::is` enables a
+//! deliberate bug, in tests only.
 //!
 //! Invariant: no string that should expire is left without an end, whichever write fails. An end is
 //! stored before the new string, and removed only after the old one is replaced.
@@ -25,7 +30,8 @@ use super::read::{Purpose, Seen};
 use crate::base::keyspaces;
 use crate::base::relayed::reported;
 
-/// More than a delete adds. A start that is further ahead comes from the clock of another node.
+/// Longest wait for the start of a lifetime, which is more than a delete adds. A start that is
+/// further ahead comes from the clock of another node.
 const START_WAIT_MAX: Duration = Duration::from_millis(2);
 
 impl<'a> CrdtRequest<'a> {
@@ -88,6 +94,7 @@ impl<'a> CrdtRequest<'a> {
         Err(self.refusal(ErrorKind::Overloaded, Reason::Overloaded, message))
     }
 
+    /// Refuses `NX` and `XX`, unless the keyspace accepts that they exclude no other client.
     fn admit_condition(&self) -> Result<(), Error> {
         let keyspaces = &self.core.keyspaces;
         let name = self.key.keyspace().as_str();
@@ -139,7 +146,8 @@ impl<'a> CrdtRequest<'a> {
             stamp.origin_ms = Stamp::origin_of_save(&seen.state);
         }
 
-        // A mark of the caller's attempt could disarm one of the two writes without the other.
+        // With the caller's idempotency key, one of the two writes could be dropped as a replaced
+        // attempt, and the other stay.
         let mut string = self.replacement(seen, Some(bytes))?;
         string.idempotency_key = None;
         let replaced = siblings(&seen.state).filter(|_| !planted::is("string-keeps-total"));

@@ -1,7 +1,10 @@
-//! Runs the programs by which a pipeline of Redis reads strings, as one batch.
+//! Serves the reads of strings in a Redis pipeline as one batch, in keyspaces with siblings. Each
+//! comes as a *program*: the Redis commands for one key.
 //!
-//! A program finds what a `GET` by itself would: the counter of its key, or else the plain value.
-//! Its answer has a stamp of both, by which the pipeline keeps its reads in order.
+//! A program finds what a `GET` by itself would: the counter of its key, whose bytes hold the
+//! string, or else the plain value. The key's *lifetime*, the item with its expiry, is read too.
+//! The answer has a *stamp*, which identifies the state of counter and value, and by which the
+//! pipeline keeps its reads in order.
 
 use std::sync::Arc;
 
@@ -43,6 +46,7 @@ pub(in crate::requests) async fn run(
         replies[at] = reply;
     }
 
+    // Each program that has begun has two replies in a row: its counter, then its lifetime.
     let mut replies = replies.into_iter();
     let mut next = || replies.next().unwrap_or(Err(Error::Interrupted));
     let finished = begun.into_iter().map(|read| {

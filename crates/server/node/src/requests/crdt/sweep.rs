@@ -9,7 +9,8 @@
 //!    a string whose own end it overrides is written again without that end.
 //!
 //! The *lifetime* is the item that holds the expiry time of the whole key. An *extension* is a
-//! write that moves this time, and may be on a node that the owners have not heard from.
+//! write that moves this time, and may be on a node that the owners have not heard from. A Redis
+//! *string* is stored as a counter, and carries its own expiry (*end*) in a *stamp*.
 //!
 //! Invariant: nothing is removed while any member may have an extension that was not read.
 
@@ -82,6 +83,7 @@ impl Sweeper<'_> {
         let Some(now_ms) = is_possible.then(|| core.clock.confirmed_ms()).flatten() else {
             return Ok(None);
         };
+        // The requests that began before this time have all ended.
         let ripe_ms =
             now_ms.saturating_sub(core.config.operations_ended_after().as_millis() as u64);
 
@@ -143,6 +145,7 @@ impl Sweeper<'_> {
         };
 
         let lifetime = stored.with_counter(&stamped, ripe_ms);
+        // A delete moves the start 1 ms past the last string. That does not count as an expiry.
         let is_deleted_string = lifetime.start_ms.checked_sub(lifetime.string_ms) == Some(1);
         let has_expired = lifetime.start_ms > 0 && !lifetime.is_swept && !is_deleted_string;
         let removal = Removal {

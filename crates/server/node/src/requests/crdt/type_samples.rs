@@ -1,4 +1,5 @@
-//! Remembers one element of each set or map that this node has lately used.
+//! Remembers one element of each set or map that this node has lately used, to make the check of a
+//! key's type cheap (see `kinds`).
 //!
 //! A read of other elements takes that *type sample* along, in the same messages. If it still
 //! exists, the key has its type, and no range must be read to check that. An outdated type sample
@@ -12,7 +13,7 @@ use dynamokv_ring::Token;
 use dynamokv_storage::{ObjectKey, State};
 use parking_lot::Mutex;
 
-/// Keys share this many slots, by their tokens.
+/// Keys share this many slots, by their hashes (*tokens*). A later key displaces an earlier one.
 const SLOTS: u64 = 16_384;
 
 /// Limit of the sort key and values of a type sample, which must be cheap to keep and to read.

@@ -1,5 +1,10 @@
-//! Changes elements. Each write replaces what the read before it has seen, and no more. So one whose
-//! result depends on that read fails if the read is degraded.
+//! Puts and removes the elements of a counter, set or map. Each write replaces what the read before
+//! it has seen, and no more. So one whose result depends on that read fails if the read is
+//! degraded.
+//!
+//! The *lifetime* is the item with the expiry time (*end*) of the whole key, which a write *renews*
+//! first. A Redis *string* is stored as the bytes of a counter. `planted::is` enables a deliberate
+//! bug, in tests only.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +29,7 @@ use crate::requests::quota;
 impl CrdtRequest<'_> {
     pub(super) async fn put(&mut self, kind: Kind, entries: Vec<Entry>) -> Result<(), Error> {
         let entries = entries.into_iter().map(|entry| (entry.name, entry.bytes));
+        // Of several entries with one name, the last one counts.
         let (names, values): (Vec<_>, Vec<_>) = BTreeMap::from_iter(entries).into_iter().unzip();
         self.check_quota(kind, &names, &values).await?;
 
@@ -139,7 +145,8 @@ impl CrdtRequest<'_> {
         }
     }
 
-    /// A tombstone that was read is written again, since it may be on fewer than W nodes.
+    /// Writes a tombstone for each element that was seen. A tombstone that was read is written
+    /// again, since it may be on fewer than W nodes.
     pub(super) async fn remove_seen(&mut self, seen: &[Seen]) -> Result<(), Error> {
         self.response.count += count_present(seen);
 
