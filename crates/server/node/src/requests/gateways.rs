@@ -1,4 +1,7 @@
-//! The gateways that have announced themselves to this node lately.
+//! Remembers the gateways that have announced themselves to this node lately, each with its
+//! *mapping*: the keyspaces that its Redis database numbers stand for.
+//!
+//! `services::health::shared_settings` gossips this table, and reports mappings that differ.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,6 +35,7 @@ impl Gate {
     pub(super) fn greet(&self, announcement: Announcement) -> Outcome {
         self.gateways.note(announcement);
 
+        // An announcement has no result, so its answer is empty.
         let answer = Bytes::new();
         let by = self.core.me;
         Ok(ProgramReply { answer, by }.into())
@@ -41,6 +45,7 @@ impl Gate {
 impl Gateways {
     fn note(&self, announcement: Announcement) {
         let address = announcement.redis_address;
+        // The value for gossip is split at spaces and line breaks, so an address must have none.
         let is_word = (1..=ADDRESS_BYTES_MAX).contains(&address.len())
             && address.bytes().all(|byte| byte.is_ascii_graphic());
         let Some(mapping) = mapping(&announcement.redis_databases).filter(|_| is_word) else {

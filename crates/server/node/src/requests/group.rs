@@ -1,7 +1,9 @@
-//! The gets or the puts that go to the coordinator as one batch.
+//! Runs the gets, or the puts, of one call of a client as one batch of the coordinator.
 //!
 //! A batch waits briefly for the records that the cache lacks. If the disk is slower than that, the
 //! requests with cached records go ahead, and the others follow as a second batch.
+//!
+//! A *blind* put has an empty context: its writer has seen no value of the key.
 
 use std::time::Duration;
 
@@ -30,15 +32,17 @@ pub(super) trait Batched: Send + Sized + 'static {
     /// Takes a wait for the disk off the time of the request.
     fn charge(&mut self, core: &DataPath, waited: &TimeLeft<'_>) -> Result<(), Error>;
 
+    /// Passes the requests to the coordinator, and returns their outcomes as they end.
     fn run(gate: &Gate, group: RequestGroup<Self>) -> Outcomes<'_>;
 }
 
+/// The requests of one batch. Both vectors have the same order.
 pub(super) struct RequestGroup<R> {
     requests: Vec<R>,
     pending: Unanswered,
 }
 
-/// An entry for each request, until its reply.
+/// For each request, what its reply needs. An entry is taken when its request is answered.
 type Unanswered = Vec<Option<Pending>>;
 type Pending = (PendingReply, KeyspaceSettings);
 
@@ -50,7 +54,7 @@ impl<R: Batched> RequestGroup<R> {
         }
     }
 
-    /// Adds a request, which so many `further` ones may follow.
+    /// Adds a request, and reserves room for `further` ones.
     pub(super) fn push(&mut self, request: R, pending: Pending, further: usize) {
         self.requests.reserve(1 + further);
         self.requests.push(request);
@@ -170,7 +174,7 @@ impl Batched for GetRequest {
         &self.key
     }
 
-    /// A late read does no harm.
+    /// Takes nothing off, since a late read does no harm.
     fn charge(&mut self, _: &DataPath, _: &TimeLeft<'_>) -> Result<(), Error> {
         Ok(())
     }
@@ -184,6 +188,7 @@ impl Batched for GetRequest {
             let reply = reply.and_then(|reply| visible_after_read(core, &keyspace, reply));
 
             match (reply, pending.key()) {
+                // "Not found" would mislead if the key is a counter, set or map.
                 (Ok(found), Some(key)) if other_data::may_hide(&keyspace, key, &found) => {
                     let key = key.clone().moved_to(core.keyspaces.present(key.keyspace()));
                     let checked = async move {
@@ -212,6 +217,7 @@ impl Batched for (PutRequest, WriteOptions) {
 
     fn run(gate: &Gate, group: RequestGroup<Self>) -> Outcomes<'_> {
         let core = gate.core.as_ref();
+        // While writes must wait, the whole batch does, and that counts against each timeout.
         if core.blocking.holds_writes()
             && let Some(longest) = group.longest_timeout(core)
         {

@@ -1,8 +1,14 @@
-//! Reads ranges of items. As many owners of the partition key as a read asks send their live items,
-//! and their copies are merged item by item. An item that only some of them list may be deleted on
-//! the others, so it is read on its own.
+//! Reads a page of the items of one key, both as the coordinator (`page`) and as a replica
+//! (`scan`).
+//!
+//! R owners (replicas) of the key send their live items, and their copies are merged item by item.
+//! An item that only some of them list may be deleted on the others, so it is read on its own.
 //!
 //! In a degraded range, fallbacks add all that they hold, with the deleted items.
+//!
+//! An item is *dead* if it is deleted or expired, and *lost* if no replica has a readable copy. A
+//! *view* is a node's snapshot of the rings and live nodes, and a *fence* tells a replica which
+//! ring the coordinator knows.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -43,7 +49,7 @@ pub(super) struct PageRead {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnLoss {
     Fail,
-    /// It has the item, with an empty state.
+    /// The page lists the item, with an empty state.
     List,
 }
 
@@ -59,9 +65,11 @@ pub(super) enum Scope {
 /// How a page is filled.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Filling {
-    /// Elements that this hides as a whole take no place in the page. Others keep all siblings.
+    /// The record of when the whole counter, set or map expires. An element whose values it all
+    /// hides is left out of the page. The others keep all their siblings.
     pub(super) lifetime: Lifetime,
-    /// Whether only its count or bytes end the page. It fails at the timeout then.
+    /// Whether only the limits of count and bytes end the page. If so, a read that reaches its
+    /// timeout fails, instead of returning a short page.
     pub(super) is_complete: bool,
 }
 
@@ -126,6 +134,7 @@ pub(super) async fn fill_page(
                 .filter_map(|answer| scanned.value.remove(&answer.node))
                 .collect()
         };
+        // The coordinator reports the answer of a fallback as `AnswerKind::Empty`.
         let mut merged = Merged::of(
             &range,
             sent_by(AnswerKind::Replica),
@@ -254,6 +263,7 @@ pub(crate) fn scan(
     if damaged == 0 {
         return Ok(found);
     }
+    // With damaged items this node answers only if it has the only copies, and can name each item.
     let lost = lost_items(core, scan);
     if !lost::has_only_copies(view) || (lost.len() as u64) < damaged {
         let items = counted(damaged, "item", "items");
@@ -359,6 +369,8 @@ impl Scan for Reading<'_> {
         own: Option<&ItemStates>,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<ItemStates, ReplicaError>> {
+        // The hashes of this node's own states go along, so that the other node need not send
+        // those.
         let own = own.iter().flat_map(|own| &own.items);
         let held = own.filter(|item| item.state.is_some());
         let wanted = ItemScan {
@@ -493,18 +505,20 @@ fn joined(copies: &Copies, owners: usize) -> Option<State> {
         let mut equal = copies.all.iter().filter(|other| other.hash == copy.hash);
         dynamokv_storage::join_states(&mut whole, equal.find_map(|copy| copy.state.as_ref())?);
     }
+    // `planted` switches on a deliberate bug, and only in tests.
     let is_sure = copies.of_owners == owners || lives_until(&whole) == 0;
     (is_sure || planted::is("lone-item-trusted")).then_some(whole)
 }
 
-/// Limits of the dead items that one owner passes at once, where it has not met them before.
+/// Limits of the dead items that an owner reads past for one answer.
 const DEAD_ITEMS_MAX: usize = 4_096;
 const DEAD_BYTES_MAX: usize = 32 << 20;
 /// Reads of single items in progress at the same time.
 const AT_ONCE: usize = 16;
-/// Some of the items may be deleted.
+/// Least number of items that the owners are asked for, since some may turn out to be deleted.
 const SCAN_ITEMS_MIN: usize = 16;
-/// A page ends behind the item that reaches it. Most gRPC clients accept messages of 4 MiB.
+/// A page ends with the item that brings it to this size. Most gRPC clients accept messages of 4
+/// MiB.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// After this time a page is sent as soon as it has an item.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(250);

@@ -1,5 +1,9 @@
 //! Answers a *keyspace query*, by which the front end for Redis learns the kind and the settings of
 //! a keyspace, and its number of keys.
+//!
+//! The query arrives in place of a *program*, the Redis commands of a request. It also checks the
+//! commands that need no stored value against the request quota. `dynamokv_redis::keyspace_query`
+//! describes its fields.
 
 use bytes::Bytes;
 use dynamokv_api::{
@@ -70,6 +74,7 @@ impl Gate {
         }
         self.refusals.note(&keyspace, &keyspace_query.refused);
 
+        // A refusal may rest on a keyspace that was created without this node's knowledge.
         let doubted = |refusal| self.unless_outdated(refusal);
         let admitted = core.keyspaces.admit(&keyspace, false);
         let (settings, _) = admitted.map_err(|refusal| self.refusal_of(&keyspace, refusal))?;
@@ -125,6 +130,7 @@ impl Gate {
         after: Bytes,
     ) -> Result<Option<Count>, Failure> {
         let core = self.core.as_ref();
+        // Members of 0.1.1 cannot count, so the front end lists the keys instead.
         if !core.has_format_11() {
             return Ok(None);
         }
@@ -144,6 +150,8 @@ impl Gate {
         Ok(Some(Box::pin(counted).await?))
     }
 
+    /// Returns how many replicas have a write when it is acknowledged, for the Redis command
+    /// `WAIT`.
     fn copies_before_reply(&self, settings: &KeyspaceSettings, keeps_siblings: bool) -> u32 {
         let replicas = self.core.cluster.view().current.replication_factor();
 

@@ -100,13 +100,14 @@ impl Gate {
     /// Counts the outcome of a request, and words a failure for its client.
     fn conclude(&self, arrival: Arrival, mut outcome: Outcome) -> Outcome {
         if let Err(failure) = &mut outcome {
-            // Each client learns the clock by such a refusal. The attempt that follows is counted.
+            // A refusal with the clock only teaches the client the time for its deadlines. The
+            // attempt that follows is counted instead.
             if failure.clock_ms.is_some() {
                 return outcome;
             }
             self.name_nodes(failure);
         } else if arrival.is_validation {
-            // Its read was counted.
+            // A validation only checks an earlier read of a Redis pipeline, which was counted.
             return outcome;
         }
 
@@ -117,6 +118,8 @@ impl Gate {
             arrival.at.elapsed(),
         );
 
+        // The client takes this failure for that of all its attempts, and an earlier one may have
+        // been applied.
         if arrival.asks_for_outcome {
             return outcome.map_err(Failure::of_retry);
         }
@@ -131,6 +134,7 @@ impl Gate {
         }
     }
 
+    /// Replaces the ids of nodes in a message by their names.
     fn name_nodes(&self, failure: &mut Failure) {
         failure.message = self.core.cluster.with_names(&failure.message);
     }
@@ -143,6 +147,8 @@ impl Store for Gate {
 
     fn cluster_id(&self) -> Option<u64> {
         let id = self.core.cluster.view().fence.cluster;
+        // The id is 0 until this node knows a cluster. `planted` switches on a deliberate bug in
+        // tests.
         (id != 0 && !planted::is("cluster-ignored")).then_some(id)
     }
 

@@ -23,8 +23,9 @@ pub(super) fn write_options(
     let mut write_options = WriteOptions::default();
     write_options.last_writer = keyspace.last_writer;
     write_options.repeated = repeated;
-    // A sender that does not know the clock sends 0. It must learn the clock where the last writer
-    // wins, since no mark disarms its late attempts there.
+    // A sender that does not know the clock sends 0, which counts as no deadline. But where the
+    // last writer wins it must learn the clock, since the context of a key has no record there that
+    // would cancel a late attempt. `planted` switches on a deliberate bug in tests.
     let is_heeded = |ms: &u64| keyspace.last_writer || *ms > 0 && !planted::is("late-put-accepted");
     write_options.deadline_ms = deadline_ms.filter(is_heeded);
     write_options
@@ -41,13 +42,14 @@ pub(super) async fn read_visible(
     visible_after_read(core, keyspace, stored)
 }
 
-/// Hides the values that have expired, or that a resolver hides.
+/// Hides the values that have expired, or that have lost to a later write in a last-writer-wins
+/// keyspace.
 pub(super) fn visible_after_read(
     core: &DataPath,
     keyspace: &KeyspaceSettings,
     mut reply: GetReply,
 ) -> Result<GetReply, Error> {
-    // The last value may have expired: an older one does not come back.
+    // The winner is chosen first, so that an older value does not come back when it expires.
     let state = keyspaces::resolve(keyspace, reply.state);
     reply.state = expiry::visible(&core.clock, state)?;
     Ok(reply)
@@ -64,7 +66,8 @@ pub(super) fn visible_after_write(
     reply
 }
 
-/// Returns the state of an ordinary key, with values that have expired or that a resolver hides.
+/// Returns the state of an ordinary key as it is stored, with the values that a client does not
+/// get.
 pub(super) async fn read(
     core: &DataPath,
     keyspace: &KeyspaceSettings,

@@ -26,7 +26,7 @@ const SHARES: u32 = 4;
 /// The data that makes a call fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Obstacle {
-    /// A value may lie beside items.
+    /// A counter, set or map. Plain items are no obstacle: a value may lie beside them.
     Crdt,
     CrdtOrItems,
 }
@@ -113,10 +113,12 @@ pub(super) fn has_own_element(core: &DataPath, key: &ObjectKey) -> bool {
     is_owner(core, key) && items::first_live(core, key, &all_elements()).is_some()
 }
 
+/// Returns whether this node is a replica that answers reads of the key.
 fn is_owner(core: &DataPath, key: &ObjectKey) -> bool {
     core.cluster.view().answers(key.token())
 }
 
+/// Fails if a quorum confirms that the key has the obstacle, and no plain value.
 async fn check(
     core: &DataPath,
     keyspace: &KeyspaceSettings,

@@ -1,4 +1,5 @@
-//! Answers the probes of clients, gateways and the Redis port. No metric or quota counts them.
+//! Answers *probes*: requests that ask whether this node is ready, is healthy, or can serve a
+//! keyspace. Clients, gateways and the Redis port send them. No metric or quota counts them.
 
 use bytes::Bytes;
 use dynamokv_api::{ErrorKind, Failure, Outcome, Probe, Reason, Request, Values};
@@ -22,6 +23,8 @@ impl Gate {
             Probe::Keyspace => {
                 let keyspace = core.keyspaces.present(&Keyspace::new(request.keyspace())?);
                 let mut settings = core.keyspaces.get(&keyspace);
+                // The first write will create the keyspace of a Redis database as a linearizable
+                // one.
                 settings.linearizable |= first_use::is_due(&core.keyspaces, &keyspace);
                 reach::check_keyspace(core, &settings)
             }

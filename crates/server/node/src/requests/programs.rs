@@ -3,6 +3,9 @@
 //! In a linearizable keyspace, a program that writes runs inside a round of Paxos, and so is
 //! atomic. In a last-writer-wins keyspace, this node reads the key, runs the commands, and writes
 //! the result. In a keyspace that keeps siblings, only the reads of a pipeline run as programs.
+//!
+//! A *register* is a linearizable key. A *stamp* identifies the state of a key, so that a later
+//! request can tell whether it has changed. A command is *blind* if it needs no stored value.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -62,6 +65,7 @@ pub(super) fn is_string_read(
         && !first_use::is_due(&core.keyspaces, run.key.keyspace())
 }
 
+/// Runs an admitted program in the way of its keyspace.
 pub(super) async fn run(
     core: &DataPath,
     keyspace: KeyspaceSettings,
@@ -78,9 +82,13 @@ pub(super) async fn run(
     match (keyspace.linearizable, run.write.is_some()) {
         (true, true) => write_register(core, run).await,
         (true, false) => read_register(core, &keyspace, &run).await,
+        // The keyspace of this Redis database is not created yet. A write creates it, and is itself
+        // refused, so that its sender retries.
         (false, true) => {
             Err(Box::pin(first_use::create(core, &core.metadata, run.key.keyspace())).await)
         }
+        // Likewise for a read. It must not answer "not found" for a value that another protocol has
+        // written.
         (false, false) => {
             let time = TimeLeft::of(core, &run.options);
             let ordinary = Box::pin(read(core, &keyspace, &run, &time, Degrade::Never)).await?;
@@ -112,9 +120,10 @@ pub(super) async fn write_register(
     programs::write(&core.registers, &run.key, run.program, attempt, options).await
 }
 
+/// Decodes the program of a call, and refuses one that writes although it was sent as a read.
 pub(super) async fn decode(core: &DataPath, run: &ProgramCall) -> Result<Program, Error> {
     let encoded = run.program.clone();
-    // A small program is decoded at once. A larger one waits for a turn of its keyspace.
+    // A small program is decoded at once. A larger one waits for its keyspace's share of the CPU.
     let decoded = if Outline::of(&encoded).check(heavy::TRIVIAL).is_ok() {
         Program::decode(encoded)
     } else {
@@ -144,7 +153,7 @@ async fn by_last_writer(
     let time = TimeLeft::of(core, &run.options);
     let program = Arc::new(decode(core, &run).await?);
     let all = |is: fn(&Command) -> bool| program.is_write() && program.commands.iter().all(is);
-    // A value that this side of a partition cannot read must be deleted too.
+    // A value that this side of a network partition cannot read must be deleted too.
     let deletes = all(is_delete);
     let degrade = if deletes {
         Degrade::Always
@@ -249,14 +258,15 @@ fn is_delete(command: &Command) -> bool {
     matches!(command.spec().name, "del" | "unlink")
 }
 
-/// After a degraded read, such a command could replace a value by one made from an older value.
-/// `RENAME` and `COPY` write what their `DUMP` has read.
+/// Returns whether a command writes something that depends on the value. After a degraded read, it
+/// could replace a value by one made from an older value. `RENAME` and `COPY` write what their
+/// `DUMP` has read.
 fn writes_what_it_reads(command: &Command) -> bool {
     let spec = command.spec();
     spec.name == "dump" || spec.is_write && !command.is_blind() && !is_delete(command)
 }
 
-/// Leaves half of the time to a write.
+/// Reads the key of a program. If a write follows, the read gets only half of the time.
 async fn read(
     core: &DataPath,
     keyspace: &KeyspaceSettings,

@@ -1,4 +1,5 @@
-//! Checks a write against the quotas of keys and bytes.
+//! Checks a write against the limits of its keyspace on the number of keys and of bytes. The usage
+//! of each keyspace is counted in `cluster::quotas`.
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Error, GetReply, GetRequest, Options, PutRequest};
@@ -45,6 +46,7 @@ where
 
     if keyspace.linearizable {
         let found = Box::pin(registers::requests::get(&core.registers, request)).await?;
+        // The read has used up a part of the write's timeout.
         write.options = time.limit(write.options)?;
         let replaced = Usage::of_values(&key, &found.content.value.body);
         return fits(Usage::of_values(&key, &write.value) - replaced);

@@ -1,5 +1,5 @@
-//! The commands of Redis clients that were refused lately. Many libraries hide such errors, so
-//! operators are told.
+//! Remembers the commands of Redis clients that were refused lately. Many libraries hide such
+//! errors, so `services::health::redis` gossips these, and reports them to operators.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const KEPT_FOR: Duration = Duration::from_secs(600);
-/// Beyond it the oldest is forgotten.
+/// Greatest number of refusals that are kept. A further one displaces the oldest.
 const REFUSALS_MAX: usize = 16;
 const COMMAND_BYTES_MAX: usize = 24;
 

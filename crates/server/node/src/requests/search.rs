@@ -1,4 +1,5 @@
-//! Finds this node's records of some keyspaces and a prefix, among all others.
+//! Finds this node's records of some keyspaces and a prefix, among all others. Listings of keys and
+//! backups both fill their pages with it.
 //!
 //! A search begins as a *walk* over the records, which decodes only those of matching keys. That is
 //! the cheapest way while many records match. Once most do not, it goes on in the store's key index,
@@ -13,7 +14,8 @@ use dynamokv_storage::{KeyIndexSnapshot, ObjectKey};
 
 use crate::requests::data_path::DataPath;
 
-/// A walk passes so many other records for the cost of decoding one, and of finding one by the index.
+/// The number of records that a walk skips in the time that it takes to decode one, or to find one
+/// by the index.
 pub(super) const SKIPS_PER_DECODE: usize = 4;
 /// A record of so many bytes costs a walk as much as two small ones.
 const SKIP_BYTES: usize = 1 << 10;
@@ -83,6 +85,7 @@ pub(super) fn run(
 
     let reached_partition = ring.partition_of(reached.token());
     let rest = &partitions[partitions.partition_point(|id| *id < reached_partition)..];
+    // The index may have become unusable since the walk began.
     let Some(index) = core.store.key_index(ring.partitions()) else {
         return search.walk(rest, Some(&reached), false).map(drop);
     };

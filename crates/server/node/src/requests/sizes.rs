@@ -20,7 +20,7 @@ use crate::objects::Listing;
 use crate::requests::data_path::DataPath;
 
 const LISTED_KEYS_MAX: usize = 1_000;
-/// Each is read with its whole value.
+/// Greatest number of keys whose ttl is sampled. Each is read with its whole value.
 const TTLS_MAX: usize = 100;
 /// A size is kept so many times as long as its count has taken. Libraries ask at each connection.
 const KEPT_FACTOR: u32 = 10;
@@ -33,6 +33,7 @@ type Cached = tokio::sync::Mutex<Option<(Size, Instant)>>;
 pub(super) struct Sizes(Mutex<BTreeMap<String, Arc<Cached>>>);
 
 impl Sizes {
+    /// Returns the size of a keyspace. Concurrent callers wait for one count.
     pub(super) async fn of(&self, core: &DataPath, name: &str) -> Result<Size, Error> {
         let cached = Arc::clone(self.0.lock().entry(name.to_owned()).or_default());
         let mut cached = cached.lock().await;
@@ -64,6 +65,7 @@ async fn count(core: &DataPath, keyspace: Keyspace) -> Result<Size, Error> {
         options,
     };
     let page = keys::entries(core, &settings, &listing).await?;
+    // A page without a cursor has covered all tokens, so its count is exact.
     let last_token = page
         .next
         .as_ref()

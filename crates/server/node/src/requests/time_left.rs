@@ -20,6 +20,7 @@ pub(super) struct TimeLeft<'a> {
 /// A [`TimeLeft`] that borrows nothing.
 #[derive(Clone, Copy)]
 pub(super) struct TimeLimit {
+    /// The time between two pauses of the process in which the request has arrived.
     period: RunPeriod,
     began: Instant,
     timeout: Duration,
@@ -45,6 +46,7 @@ impl TimeLimit {
 }
 
 impl<'a> TimeLeft<'a> {
+    /// Starts the timeout of a request now.
     pub(super) fn of(core: &'a DataPath, options: &Options) -> Self {
         let limit = TimeLimit {
             period: core.pauses.period(),
@@ -98,6 +100,7 @@ impl<'a> TimeLeft<'a> {
 /// # Errors
 /// [`Error::DeadlinePassed`].
 pub(super) fn check_after_read(core: &DataPath, deadline_ms: Option<u64>) -> Result<(), Error> {
+    // `planted` switches on a deliberate bug, and only in tests.
     let deadline_ms = deadline_ms.filter(|_| !planted::is("late-read-removed"));
     core.coordinator.check_deadline(deadline_ms)
 }

@@ -12,8 +12,9 @@ use super::data_path::DataPath;
 use super::{data_types, keys, ordinary};
 use crate::objects::{KeyPage, Listing, Reply};
 
-/// Each key of a page may take a read.
+/// Greatest number of keys in a page. It is small, since each key may take a read.
 const PAGE_KEYS: usize = 250;
+/// Keys that are read at the same time.
 const AT_ONCE: usize = 32;
 
 /// # Errors
@@ -33,6 +34,7 @@ pub(super) async fn list(
         mode: QuorumMode::Strict,
         ..listing.options
     };
+    // A linearizable key has no items, and so only one entry.
     let may_be_split = next.is_some() && !keyspace.linearizable;
     let split = entries.last().filter(|_| may_be_split);
     let mut reads = Vec::new();

@@ -1,4 +1,5 @@
-//! Writes one key outside a batch.
+//! Writes one key that does not go in a batch: checks the quota, and then chooses between a
+//! linearizable write, a plain one with the client's context, and one that reads first (`amend`).
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::{Degrade, Error, PutRequest, WriteOptions};
@@ -56,6 +57,7 @@ pub(super) async fn write_plain(
     mut request: PutRequest,
     write_options: WriteOptions,
 ) -> Result<Reply, Error> {
+    // A writer that has seen nothing may not know that the key is a counter, set or map.
     if other_data::is_blind_put(&request, write_options) {
         let time = TimeLeft::of(core, &request.options);
         Box::pin(other_data::check_write(

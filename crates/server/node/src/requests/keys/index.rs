@@ -1,4 +1,9 @@
-//! Builds the store's index of keys once the switch `format-11` is on, and again after damage.
+//! The background task that builds the store's index of keys, by which listings skip the records of
+//! other keyspaces and prefixes.
+//!
+//! It builds the index once the switch `format-11` is on, which says that no member runs 0.1.1 any
+//! more, and again after damage. A *register* is a linearizable key, and a `Slot` its stored
+//! record.
 
 use std::time::Duration;
 
@@ -38,6 +43,7 @@ async fn build(base: &Base, worker: &Worker) -> bool {
     let partitions = view.current.partitions();
     loop {
         let began = Instant::now();
+        // Each call does one step, and returns `false` once none is left.
         match base.store.build_key_index(partitions, &has_value) {
             Ok(true) => worker.did(1, "steps"),
             Ok(false) => return true,

@@ -1,4 +1,4 @@
-//! Merges the pages of several owners into one page of a listing.
+//! Merges the pages that several owners (replicas) have listed into one page of a listing of keys.
 //!
 //! The rule is that of [`MergedPage`](crate::base::merged_page): the page ends at the earliest place
 //! at which an owner has stopped. Each owner's keys are sorted, so sorting merges them.
@@ -32,7 +32,9 @@ pub(super) struct Merged {
 pub(super) struct MergedKey {
     /// The copy of one owner.
     pub(super) state: KeyState,
+    /// The number of owners that have listed the key.
     owners: usize,
+    /// Whether all their copies have the same hash.
     is_equal: bool,
 }
 
@@ -44,6 +46,7 @@ impl Merged {
         partition_of: impl Fn(&ObjectKey) -> PartitionId,
     ) -> Self {
         let reached = |Told { partitions, states }: &Told| {
+            // `states.further` counts the partitions after the first that the owner has completed.
             let untold = partitions[1..].get(states.further).copied().unwrap_or(end);
             Reached {
                 partition: states.next.as_ref().map_or(untold, &partition_of),
@@ -58,6 +61,7 @@ impl Merged {
 
         let mut states: Vec<KeyState> = told.into_iter().flat_map(|it| it.states.keys).collect();
         states.sort_by(|one, other| one.key.cmp(&other.key));
+        // Beyond `until` some owner has not listed yet, so the copies there cannot be compared.
         let is_covered = |KeyState { key, .. }: &KeyState| {
             (partition_of(key), Some(key)) <= (until.partition, until.after.as_ref())
         };

@@ -1,8 +1,10 @@
-//! Lists the keys of a keyspace. Each partition is listed by as many owners as a read asks.
+//! Lists the keys of a keyspace, as the coordinator. Each partition is listed by R of its owners
+//! (replicas), and a key on which they differ is read.
 //!
-//! Beside its keys, an [`owner`] lists one [representative](ObjectKey::representative) item for each
-//! partition key, with the hash of its first live item. A listing takes these, and unless it is of
-//! partition keys the ordinary keys too.
+//! A *partition key* is a key that has items. Beside its ordinary keys, an [`owner`] lists one
+//! [representative](ObjectKey::representative) item for each partition key, with the hash of its
+//! first live item. A client may ask for the partition keys alone. The *width* is the number of
+//! partitions that one round of requests asks for.
 
 pub(crate) mod count;
 pub(crate) mod index;
@@ -101,6 +103,8 @@ async fn list(
             return Ok(page);
         }
 
+        // If the owners have stopped short, the next round asks for only as many as they have
+        // covered.
         width = match until == end {
             true => width_for(limit, page.keys.len(), until - first_partition),
             false => until - partition,
@@ -148,6 +152,7 @@ fn fitting(keys: &[ObjectKey]) -> usize {
     sums.take_while(|sum| *sum <= PAGE_BYTES_MAX).count().max(1)
 }
 
+/// A listing in progress. As a `Scan`, it tells the coordinator how to ask each owner.
 struct Listing<'a> {
     core: &'a DataPath,
     request: KeysRequest,
@@ -268,6 +273,7 @@ impl<'a> Listing<'a> {
         })
     }
 
+    /// Reads a key from a quorum, and returns it with whether it exists.
     async fn read(&self, key: ObjectKey) -> Result<(ObjectKey, bool), Error> {
         if key.sort().is_some() {
             let types = Box::pin(self.item_types(&key)).await?;
@@ -304,8 +310,9 @@ fn tokens_of(ring: &dyn Placement, partitions: &Range<u32>) -> TokenRange {
     }
 }
 
+/// Reads of single keys in progress at the same time.
 const AT_ONCE_MAX: usize = 16;
-/// The partitions of one round.
+/// Greatest number of partitions in one round.
 const WIDTH_MAX: u32 = 4_096;
 /// Most gRPC clients accept messages of up to 4 MiB by default.
 const PAGE_BYTES_MAX: usize = 3 << 20;

@@ -1,4 +1,10 @@
-//! Lists the keys that this node has, for one page of a listing. A [`search`] finds them.
+//! Lists the keys that this node has as an owner (replica), for one page of a coordinator's
+//! listing. A [`search`] finds them.
+//!
+//! Each key is listed with a hash, by which the coordinator compares the copies. A *partition key*
+//! is a key with items, and is listed once, by its *representative*. A *register* is a linearizable
+//! key, and a `Slot` its stored record. A *lifetime* is the item that says when a whole counter,
+//! set or map expires.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -66,7 +72,8 @@ pub(super) fn check_partition(
     core.replica.check_complete(view, partition)
 }
 
-/// Checks that this node has all registers of a partition. A learner may lack some.
+/// Checks that this node is a *voter* in a partition, and so has all its registers. A node that is
+/// still catching up may lack some.
 pub(super) fn check_voter(core: &DataPath, partition: PartitionId) -> Result<(), ReplicaError> {
     match core.registers.acceptor.is_voter(partition)? {
         true => Ok(()),
@@ -107,7 +114,8 @@ pub(super) struct Page<'a> {
     pub(super) items: ItemRange,
     /// Values that expire up to this time are hidden; `None` if the clock is disputed.
     pub(super) now_ms: Option<u64>,
-    /// A coordinator of 0.1.1 would read each deleted key that only some owners list.
+    /// Whether deleted keys are listed too. A coordinator of 0.1.1 would read each deleted key that
+    /// only some owners list.
     lists_deleted: bool,
 
     pub(super) states: KeyStates,
@@ -172,7 +180,8 @@ impl<'a> Page<'a> {
         self.view.current.as_ref()
     }
 
-    /// Counts a record of so many bytes, and lets `add` decode it if its key is asked for.
+    /// Adds a record of `bytes` to the cost of the page, and lets `add` decode it if its key is
+    /// asked for.
     fn meet(
         &mut self,
         key: &ObjectKey,

@@ -1,4 +1,5 @@
-//! The elements of counters, sets and maps as records of plain values, for export and import.
+//! Converts the elements of counters, sets and maps to and from records of plain values, for export
+//! and import. A *string* is a Redis string, which is stored as the bytes of a counter.
 //!
 //! A member, a string or the bytes of a field are a value without a content type. A counter is its
 //! decimal number, with the content type [`NUMBER`]. Writing that sets the counter, and so can be
@@ -61,12 +62,14 @@ fn has_bytes(values: &[RecordValue]) -> bool {
 }
 
 impl Checked {
+    /// Returns whether the record is the element of a counter, and holds a string.
     pub(super) fn is_string(&self) -> bool {
         self.key.sort().is_some_and(is_counter)
             && (has_bytes(&self.values) || self.state.as_deref().and_then(string_time).is_some())
     }
 
-    /// Returns whether it is a string whose key has an end. `ttl-max` limits that, not the value.
+    /// Returns whether the record is a string whose key expires. `ttl-max` then limits the expiry
+    /// of the key, not that of the value.
     pub(super) fn is_expiring_string(&self) -> bool {
         self.stated_end_ms().is_some() && self.is_string()
     }
@@ -81,6 +84,7 @@ pub(super) fn check(record: &mut Checked) -> Result<(), Failure> {
         .and_then(|(kind, name)| (kind != Kind::Counter || name.is_empty()).then_some(kind));
 
     for value in &mut record.values {
+        // An `expires_ms` of 0 means no expiry, whereas `None` would get a default ttl.
         let is_valid = match (kind, value.content_type.as_deref()) {
             (Some(Kind::Set), None) => value.value.is_empty(),
             (Some(Kind::Map), None) => true,

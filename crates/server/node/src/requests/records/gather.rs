@@ -1,10 +1,14 @@
-//! Collects the copies that all live members have of some partitions, in three phases.
+//! Collects the copies that all live members have of some partitions, for one page of a backup or
+//! an export. It asks them in three phases.
 //!
 //! Data only moves towards its owners, and is deleted where it was when they have it. So the members
 //! that may hand something over are asked before the owners: a hint that is delivered meanwhile is
 //! seen in one of the two places. Then one owner of each partition sends its copies, and the others
 //! only those that differ. The copy of a register is a vote that counts towards a majority, so for
 //! registers the other owners also say which of the known copies they have.
+//!
+//! An *owner* is a replica, and a *register* a linearizable key. An owner's copy of a partition is
+//! *whole* if it lacks no write. A *gap* is a partition of which too few such owners have answered.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +43,7 @@ pub(super) struct Gathered {
     pub(super) gaps: BTreeMap<PartitionId, Gap>,
     /// The size of one copy of what was scanned.
     pub(super) bytes: u64,
+    /// A number above all versions that the scanned registers have had, also deleted ones.
     pub(super) version_floor: u64,
     /// The number of each copy so far, by its hash. Later phases leave these out.
     numbers: BTreeMap<u128, usize>,
@@ -50,6 +55,7 @@ pub(super) struct Gathered {
 
 pub(super) type Copies = SmallVec<GatheredCopy, 1>;
 
+/// One of the different states that members have of a key.
 pub(super) struct GatheredCopy {
     /// Its position in the order of arrival.
     pub(super) number: usize,
@@ -100,6 +106,7 @@ pub(super) async fn gather(
         let mut asked: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
         for id in gathered.reached(view, &partitions) {
             for node in gathered.nodes_to_ask(view, &members, phase, id) {
+                // An owner that was the first is not asked again among the others.
                 if phase == Phase::Holders || scanned_owners.insert((id, node)) {
                     asked.entry(node).or_default().push(id.0);
                 }
@@ -189,6 +196,7 @@ impl Gathered {
         id: PartitionId,
     ) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = match phase {
+            // A deliberate bug, which only tests switch on.
             Phase::Holders if planted::is("hints-not-scanned") => Vec::new(),
             Phase::Holders => {
                 let may_hand_over = |node: &NodeId| !rings(view).all(|ring| ring.owns(*node, id));
@@ -202,12 +210,15 @@ impl Gathered {
         nodes.retain(|node| !self.absent.contains_key(node));
 
         if phase == Phase::FirstOwner {
+            // The first owner sends the most, so it is this node if possible, or else one in its
+            // zone.
             nodes.sort_by_key(|node| (*node != view.me, !view.shares_zone(*node)));
             nodes.truncate(1);
         }
         nodes
     }
 
+    /// Adds the answer of one member to the page.
     fn add(&mut self, node: NodeId, phase: Phase, scanned: Scanned) -> Result<(), ReplicaError> {
         for copy in scanned.copies {
             let key = ObjectKey::decode(&copy.key)?;

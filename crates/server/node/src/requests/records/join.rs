@@ -1,7 +1,10 @@
 //! Merges the stored states of a backup into ordinary keys, as replicas merge their copies.
 //!
-//! Invariant: no join adds to a number what that may contain already, and a record that is
-//! reported as kept changes nothing.
+//! To *join* is to merge two states. A `Step` is the work for one record, and its *lifetime* hides
+//! the elements from before its counter, set or map has last expired.
+//!
+//! Invariant: a join never gives a counter additions that its number may contain already, and a
+//! record that is reported as kept changes nothing.
 
 use dynamokv_api::Failure;
 use dynamokv_coordinator::Error;
@@ -25,7 +28,8 @@ impl Gate {
         let record = &step.record;
         let present = step.lifetime.hide(present)?;
 
-        // Of a number and additions that it may contain, only one side stays.
+        // A counter that was set to a number, as by an import, may already contain the additions
+        // that the other side has. A join would count them twice, so only one side stays.
         if crdt::is_element(&record.key) {
             let arriving = step.lifetime.hide(State::clone(&saved))?;
             match overlap(&arriving, &present)? {
@@ -60,6 +64,7 @@ impl Gate {
         let record = &step.record;
         let shown = |state| {
             let values = shown(&self.core, &record.key, &record.settings, state)?;
+            // Two values count as equal whenever they were written.
             let timeless = |value| RecordValue {
                 time_ms: 0,
                 ..value
@@ -83,6 +88,7 @@ impl Gate {
         })
     }
 
+    /// Sends the states that the plan has left in the steps to their replicas, as one batch.
     pub(super) async fn join(&self, steps: &mut [Step]) {
         let mut joins = Vec::new();
         let mut step_indices = Vec::new();

@@ -1,11 +1,12 @@
-//! Gives counters, sets and maps the expiry that their records state.
-//!
-//! A lifetime is never joined: its start would hide, or reveal, elements that the other side has
-//! written. Each side's lifetime hides that side's elements, and only the end is carried over.
+//! Gives counters, sets and maps the expiry that their records state, in a restore or an import.
 //!
 //! The *lifetime* of such a key is the item that holds its expiry time, the *end*. It also has a
 //! *start*, and hides the elements from before that. To *join* is to merge two states, as replicas
-//! do.
+//! do. A *string* is a Redis string, stored as the bytes of a counter, and a `Step` is the work for
+//! one record.
+//!
+//! A lifetime is never joined: its start would hide, or reveal, elements that the other side has
+//! written. Each side's lifetime hides that side's elements, and only the end is carried over.
 //!
 //! Invariant: a key gets its end before its elements, so that none is stored without it. A string
 //! keeps its end until it is replaced.
@@ -57,6 +58,7 @@ impl Dated {
         })
     }
 
+    /// Returns the *note*: a further value by which a record tells the lifetime of its key.
     pub(super) fn note(self) -> RecordValue {
         RecordValue {
             content_type: Some(self.lifetime.content_type().to_string()),
@@ -80,18 +82,20 @@ pub(super) fn end_of(other: &Record, lifetime: Lifetime) -> Option<Record> {
     })
 }
 
-/// The lifetime of one key of a batch.
+/// The planned change of the lifetime of one key of a batch.
 pub(super) struct Change {
     key: ObjectKey,
     /// The indices of the steps of its elements.
     step_indices: Vec<usize>,
     context: CausalContext,
+    /// The lifetime that the key has now.
     before: Lifetime,
     /// What the key gets even if its elements are as in the records.
     after: Lifetime,
     /// The end that it gets if one of them is written.
     end_if_written: End,
-    /// That of a merged change, so that the change in the next backup is later.
+    /// The time to write the lifetime with. A merge keeps that of the backup's change, so that the
+    /// change in the next backup is later.
     time: Option<HybridTime>,
     /// Whether it is written after the elements, since it would leave the string that they replace
     /// without an end, or bring it back.
@@ -153,7 +157,8 @@ impl Gate {
         let mut plans = Vec::new();
         for (step_indices, present) in keys.values().zip(found) {
             let stated = step_indices.iter().find_map(|at| steps[*at].record.stated);
-            // A record with a span replaces its key as a whole.
+            // A record with a *span*, which lists the elements that may stay, replaces its key as a
+            // whole.
             let with_span = step_indices
                 .iter()
                 .find(|at| steps[**at].record.span.is_some());
@@ -178,6 +183,8 @@ impl Gate {
         changes
     }
 
+    /// Decides the lifetime of a key from the one that it has (`present`), and the one that its
+    /// records bring (`stated`).
     async fn plan_change(
         &self,
         record: &Checked,
@@ -242,7 +249,8 @@ impl Gate {
             Mode::Import(_) => stated.is_some(),
             Mode::Merge | Mode::Fill { .. } => saved.changed_ms > found.changed_ms,
         };
-        // As after a partition, an extension from before the expiry shows that there was none.
+        // If the backup has extended the key before it expired here, the expiry is undone, as it is
+        // after a network partition.
         let is_extension =
             mode.joins() && saved.changed_ms < before.start_ms && saved_end != End::Unset;
         let mut after = match takes_saved {

@@ -1,5 +1,9 @@
-//! Reads what this member has of some partitions, for one page of a [`Scan`]. A [`search`] finds the
-//! records of its filter.
+//! Reads what this member has of some partitions, for one page of a backup or an export: it answers
+//! a [`Scan`]. A [`search`] finds the records of its filter.
+//!
+//! A *register* is a linearizable key, and an *object* any other record. The copy of a register is
+//! sent as a *vote*: equal votes of a majority decide its value (see `registers::votes`). An
+//! *incarnation* is one life of a keyspace, until it is cleared.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -23,7 +27,8 @@ use crate::registers::votes::Walk;
 use crate::requests::data_path::DataPath;
 use crate::requests::search::{self, MATCHES_MAX, Search, Skips, Stop};
 
-/// A record counts as so much more than it has, so that a page of small ones is no more work.
+/// Added to the size of each record, so that a page of small records is no more work than one of
+/// large records.
 const OVERHEAD_BYTES: u64 = 128;
 /// A walk reads about so many bytes of registers before it first judges how many match.
 const FIRST_STEP_BYTES: u64 = 2 << 10;
@@ -54,6 +59,8 @@ pub(crate) fn scan(
     search::run(&mut page, core, ring, &partitions, after.as_ref())?;
 
     let lost = core.store.lost_records();
+    // After damage whose keys are unknown, any partition may lack a record, so none counts as
+    // whole.
     let has_unknown_loss =
         lost.is_empty() && core.store.counters().damaged_records > damaged_before;
     let lost = lost.into_iter().filter(|lost| {
@@ -75,6 +82,7 @@ pub(crate) fn scan(
     Ok(page.scanned)
 }
 
+/// The answer to a scan, while it is being filled.
 struct Page<'a> {
     core: &'a DataPath,
     ring: &'a dyn Placement,
@@ -82,7 +90,7 @@ struct Page<'a> {
     incarnations: Vec<Keyspace>,
     after: Option<ObjectKey>,
     until: Option<ObjectKey>,
-    /// Each with its index in the request.
+    /// The hashes of the copies that the sender has, each with its index in the request.
     known: BTreeMap<u128, u32>,
     /// `None` if objects are read.
     votes: Option<Walk<'a>>,
@@ -228,8 +236,8 @@ impl<'a> Page<'a> {
         (may_seek && self.skips.outweigh(self.matches)).then(|| Stop::Sparse(key.clone()))
     }
 
-    /// Returns the representatives of a partition that may be wanted, in the order of records;
-    /// `None` if the index cannot tell.
+    /// Returns the keys of a partition that may be wanted, in the order of records; `None` if the
+    /// index cannot tell. All items of a key have one entry, their *representative*.
     fn keys_in(
         &mut self,
         index: &KeyIndexSnapshot<'_>,
@@ -352,6 +360,8 @@ impl<'a> Page<'a> {
         self.check_until(key)?;
 
         match self.known.get(&hash) {
+            // The sender has this copy already. If it counts votes, it learns that this node
+            // agrees.
             Some(index) if self.scan.readers_epoch.is_some() => self.scanned.shared.push(*index),
             Some(_) => {}
             None => self.scanned.copies.push(OwnCopy::new(key, hash, state())),
@@ -374,6 +384,7 @@ impl<'a> Page<'a> {
         }
     }
 
+    /// Adds a record to the size of the page, and ends the page there if it is full.
     fn count(&mut self, key: &ObjectKey, bytes: usize) -> ControlFlow<()> {
         self.scanned.bytes += bytes as u64 + OVERHEAD_BYTES;
         if self.scanned.bytes < self.scan.bytes_max {

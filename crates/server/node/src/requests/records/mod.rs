@@ -4,6 +4,10 @@
 //!   [`quorums`] must answer. [`registers`] on which they do not agree are read one by one.
 //! - [`write`] [`join`]s stored states, or [`overwrite`]s keys by ordinary writes.
 //! - [`lifetimes`] and [`span`]s are what a record says of its whole counter, set or map.
+//!
+//! A *record* is a key or an item with its values, or with its stored state. A *register* is a
+//! linearizable key. A *lifetime* says when a whole counter, set or map expires, and a *span* lists
+//! all elements that it has in a range.
 
 mod elements;
 mod gather;

@@ -1,4 +1,6 @@
-//! Gives ordinary keys exactly the values of their records, by new writes.
+//! Gives keys that are not linearizable exactly the values of their records, by new writes. An
+//! import and an overwriting restore go this way. `steps` reads the keys, and sends the writes that
+//! are planned here.
 
 use std::time::Duration;
 
@@ -34,6 +36,7 @@ impl Gate {
         let state = step.lifetime.hide(state)?;
 
         let present = shown(core, &record.key, &record.settings, state.clone())?;
+        // A value that names no expiry can equal a present one only if no ttl would apply to it.
         let lasts =
             keyspaces::ttl_or_default(&record.settings, ttl).is_none_or(|ttl| ttl.is_zero());
         let is_present = |wanted: &pb::RecordValue| {
@@ -81,6 +84,7 @@ impl Gate {
             value: None,
             content_type: crdt::replacing(None, crdt::siblings(found))?,
             context: match found.is_unknown() {
+                // The element was listed without a state, since all its copies are damaged.
                 true => lost::context(self.core.me),
                 false => found.context().clone(),
             },
@@ -142,6 +146,7 @@ impl Gate {
         })?;
         let (put, mut write_options) = admitted.into_write(context).await?;
 
+        // The value has no body, so this checks only the content type.
         core.store.check_value(&Value {
             content_type: put.content_type.clone(),
             ..Value::tombstone(HybridTime(0))

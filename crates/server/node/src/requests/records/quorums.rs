@@ -1,4 +1,4 @@
-//! How many owners the reads of backups, exports, restores and imports need.
+//! Decides how many owners (replicas) the reads of backups, exports, restores and imports need.
 //!
 //! Any N - W + 1 owners *cover* a partition: one of them has each write that W owners have
 //! acknowledged. That matters with several zones, where one zone may take writes on its own for as
@@ -18,11 +18,12 @@ use crate::base::{Base, has_several_zones};
 pub(super) struct ScanQuorums {
     /// With fewer, the scan fails.
     pub(super) needed: usize,
-    /// With fewer, the partition is a gap.
+    /// With fewer, the partition is reported as a *gap*: it may lack acknowledged writes.
     pub(super) covering: usize,
 }
 
 impl ScanQuorums {
+    /// Returns those for linearizable keys: a majority.
     pub(super) fn of_registers(view: &View) -> Self {
         let covering = majority(view.read_ring().replication_factor());
         Self {
@@ -100,7 +101,7 @@ pub(super) fn read_across_zones(base: &Base, key: &ObjectKey) -> Option<NonZeroU
     NonZeroU32::new(needed.min(answering) as u32).filter(|_| answering > 1)
 }
 
-/// W counts as at least 2, or one node that is down would stop all backups.
+/// Returns N - W + 1. W counts as at least 2, or one node that is down would stop all backups.
 fn covering(ring: &dyn Placement, write_quorum: usize) -> usize {
     let owners = ring.replication_factor().min(ring.members().len());
     owners.saturating_sub(write_quorum.max(2)) + 1

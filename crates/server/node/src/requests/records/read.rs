@@ -1,4 +1,11 @@
-//! Returns pages of records to a client.
+//! Returns pages of records to a backup or an export: first the ordinary keys, then the
+//! *registers*, which are the linearizable ones. `gather` collects the copies of the members, and
+//! this file merges them.
+//!
+//! A *shard* is an equal share of the ring's tokens, which a client reads on its own. A *gap* is a
+//! partition of which too few replicas have answered. A *lifetime* is the item that says when a
+//! whole counter, set or map expires, and the records of its elements carry it as a *note*, a
+//! further value. An *incarnation* is one life of a keyspace, until it is cleared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,6 +44,7 @@ const PAGE_BYTES: u32 = 1 << 20;
 const PAGE_BYTES_MAX: u32 = 4 << 20;
 /// After this time a page is sent, however little it has.
 const PAGE_TIME_MAX: Duration = Duration::from_millis(250);
+/// Greatest number of further partitions in one round of scans.
 const WIDTH_MAX: u32 = 1_024;
 /// The read of a register takes about as much work as a copy of so many bytes.
 const READ_BYTES: usize = 4 << 10;
@@ -158,6 +166,7 @@ fn shard(request: &pb::ReadRecordsRequest) -> Result<TokenRange, Failure> {
     })
 }
 
+/// One page, while it is being filled.
 struct Reading<'a> {
     core: &'a DataPath,
     named: Vec<Keyspace>,
@@ -192,6 +201,7 @@ impl Reading<'_> {
             let bytes = (self.page.scanned_bytes - bytes) as usize;
             self.core.coordinator.pace().step(keys, bytes).await;
 
+            // The registers begin again at the first token of the shard.
             if next.is_linearizable != start.is_linearizable {
                 start = next.clone();
                 self.given = None;
@@ -266,6 +276,7 @@ impl Reading<'_> {
 
         let end = gathered.page.end().cloned();
         let copies = gathered.page.into_entries();
+        // Members may still have records of a keyspace that was cleared, or had another kind.
         let present = copies.into_iter().filter_map(|(key, copies)| {
             let (age, settings) = self.core.keyspaces.find(key.keyspace());
             let is_wanted = match &self.late {
@@ -276,6 +287,7 @@ impl Reading<'_> {
         });
         let present: Vec<_> = present.collect();
         let end = if at.is_linearizable {
+            // Equal votes of a majority decide a register. The others are read one by one below.
             let decide = |(key, _, copies): (ObjectKey, _, Copies)| {
                 let majority = majority(view.current.owners(key.token()).len());
                 let is_chosen = |copy: &GatheredCopy| {
@@ -307,6 +319,7 @@ impl Reading<'_> {
         };
 
         let last = view.current.range_of(PartitionId(last)).last;
+        // The next round takes fewer partitions after a full page, and more after a sparse one.
         Ok(match end {
             Some(end) => Some(Cursor {
                 is_linearizable: at.is_linearizable,
@@ -353,6 +366,7 @@ impl Reading<'_> {
         named.any(|keyspace| keyspaces.get(&keyspace).linearizable == is_linearizable)
     }
 
+    /// Returns the start of the registers if they are still to be read.
     fn next_kind(&self, at: &Cursor) -> Option<Cursor> {
         (!at.is_linearizable && self.has_kind(true)).then(|| Cursor {
             is_linearizable: true,
@@ -377,6 +391,7 @@ impl Reading<'_> {
         }))
     }
 
+    /// Merges the copies of an ordinary key or item, and adds its record to the page.
     fn add_object(
         &mut self,
         key: ObjectKey,
@@ -403,6 +418,7 @@ impl Reading<'_> {
         };
 
         match copies {
+            // A key without a copy has only damaged records.
             [] => {
                 self.page.lost.push(record);
                 return Ok(());
@@ -503,6 +519,7 @@ impl Reading<'_> {
     }
 }
 
+/// Returns a record that has only the names of a key.
 fn named(key: &ObjectKey) -> pb::Record {
     pb::Record {
         keyspace: key.keyspace().as_str().to_owned(),

@@ -1,7 +1,8 @@
-//! Reads the registers that a scan has listed without equal votes of a majority.
+//! Reads, one by one, the *registers* (linearizable keys) of a backup for which the bulk scan has
+//! not found equal copies on a majority of the owners (replicas).
 //!
 //! A majority decides each value. Where there is none and the caller accepts fewer owners, the
-//! value is the latest that those have accepted, and its partition is a gap.
+//! value is the latest that those have accepted, and its partition is reported as a *gap*.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
@@ -21,6 +22,7 @@ use crate::requests::data_path::DataPath;
 /// What a backup gets of a register.
 pub(super) enum Found {
     Decided(Versioned),
+    /// The latest value of the owners that have answered. No majority has confirmed it.
     Unconfirmed(Versioned),
     /// No owner has answered.
     Missing,

@@ -1,4 +1,8 @@
-//! The messages by which a member is asked what it has of some partitions, as an owner or as hints.
+//! The messages by which a backup or an export asks a member what it has of some partitions, as an
+//! owner (replica) or as hints. `gather` sends them, and `member` answers.
+//!
+//! A *register* is a linearizable key, and an *object* any other record. The copy of a register is
+//! a *vote*: equal votes of a majority decide its value.
 
 use bytes::Bytes;
 use dynamokv_rpc::pb;
@@ -48,6 +52,7 @@ pub(crate) struct Scan {
     pub(super) first_token: u64,
     #[prost(fixed64, tag = "5")]
     pub(super) last_token: u64,
+    /// The key after which the page begins.
     #[prost(bytes = "bytes", optional, tag = "6")]
     pub(super) after: Option<Bytes>,
     /// The last key that is wanted.
@@ -81,8 +86,10 @@ pub(crate) struct Scanned {
     /// Keys whose records are damaged.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub(super) lost: Vec<Bytes>,
+    /// How much the member has read, with the records that it has left out.
     #[prost(uint64, tag = "5")]
     pub(super) bytes: u64,
+    /// A number above all versions that these registers have had, also deleted ones.
     #[prost(uint64, tag = "6")]
     pub(super) version_floor: u64,
     /// The indexes of the known hashes on which this member casts the same vote.
@@ -90,6 +97,7 @@ pub(crate) struct Scanned {
     pub(super) shared: Vec<u32>,
 }
 
+/// What a member has of one key.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct OwnCopy {
     #[prost(bytes = "bytes", tag = "1")]

@@ -56,7 +56,8 @@ impl Span {
 }
 
 impl Gate {
-    /// Applies the span of a record that is `done`. A removal counts as a replacement.
+    /// Removes the elements that the span of a record does not keep. Returns `done`, the outcome of
+    /// the record, or `Done::Replaced` if any was removed.
     pub(super) async fn clear_span(
         &self,
         record: &Checked,
@@ -112,6 +113,7 @@ impl Gate {
             limit,
             options: options(settings, settings.read_copies()),
         };
+        // An element whose copies are all damaged is listed too, so that it can be removed.
         let scope = Scope::Elements(OnLoss::List);
         let filling = Filling {
             lifetime,

@@ -2,6 +2,10 @@
 //!
 //! A [`Step`] is the work for one record. The keys of all steps are read as one batch, each step
 //! plans its writes from what was found, and the writes then go out in batches.
+//!
+//! A record is either written anew (`overwrite`), or its stored state is *joined*: merged into the
+//! key (`join`). A *lifetime* says when a whole counter, set or map expires (`lifetimes`), and a
+//! *span* lists the elements that may stay (`span`).
 
 use dynamokv_api::Failure;
 use dynamokv_coordinator::{
@@ -20,7 +24,7 @@ use crate::requests::Gate;
 /// What is done for one record. Nothing more is written once its outcome is a failure.
 pub(super) struct Step {
     pub(super) record: Checked,
-    /// That of its key, if it is an element.
+    /// The lifetime that its key will have, if the record is an element.
     pub(super) lifetime: Lifetime,
     pub(super) writes: Vec<(PutRequest, WriteOptions)>,
     pub(super) outcome: Result<Done, Failure>,
@@ -29,7 +33,7 @@ pub(super) struct Step {
 /// What a read has found. A key whose copies are all damaged has an empty state.
 pub(super) struct Present {
     pub(super) state: State,
-    /// That of a write which replaces it.
+    /// The context for a write that replaces what was found.
     pub(super) context: CausalContext,
 }
 
@@ -54,18 +58,21 @@ impl Step {
 }
 
 impl Gate {
+    /// Writes a batch of records, and returns the outcome of each.
     pub(super) async fn write_objects(&self, records: Vec<Checked>, mode: Mode) -> Outcomes {
         let mut steps = Vec::from_iter(records.into_iter().map(Step::of));
         let changes = self.plan_lifetimes(&mut steps, mode).await;
         self.plan(&mut steps, mode).await;
 
+        // A key usually gets its expiry before its elements, so that none is stored without it.
         let (last, first) = changes.into_iter().partition(|change| change.comes_last);
         self.write_lifetimes(&mut steps, first).await;
         self.write_planned(&mut steps).await;
         self.join(&mut steps).await;
         self.write_lifetimes(&mut steps, last).await;
 
-        // Other elements go last, so that a key is never empty in between.
+        // The elements that a span does not keep are removed last, so that a key is never empty in
+        // between.
         let outcomes = stream::iter(steps).map(|step| async move {
             let outcome = match step.outcome {
                 Ok(done) => self.clear_span(&step.record, done).await,
@@ -76,7 +83,9 @@ impl Gate {
         outcomes.buffer_unordered(RANGES_AT_ONCE).collect().await
     }
 
+    /// Reads the key of each step, and decides what to write.
     async fn plan(&self, steps: &mut [Step], mode: Mode) {
+        // There is nothing to compare with, so the records are only loaded for the joins.
         if mode.expects_no_keys() {
             let keys = Vec::from_iter(steps.iter().map(|step| &step.record.key));
             return self.core.prefetch(keys).await;

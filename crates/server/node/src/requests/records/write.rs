@@ -1,4 +1,9 @@
-//! Checks the records of a client, and writes each in the way of its keyspace.
+//! The entry of an import or a restore: checks a batch of records, and writes each in the way of
+//! its keyspace. A *register*, which is a linearizable key, is written here, and other keys by
+//! `steps`.
+//!
+//! To *join* is to merge a stored state into a key, as replicas do. A *lifetime* says when a whole
+//! counter, set or map expires, which is its *end*. A *span* lists the elements that may stay.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,7 +37,8 @@ pub(crate) enum Mode {
     Overwrite { keeps_leases: bool },
     /// A join of the states of a backup.
     Merge,
-    /// Likewise, without the states that have no live value.
+    /// A join without the states that have no live value. `is_continued` says that the keyspace may
+    /// have records already.
     Fill { is_continued: bool },
 }
 
@@ -72,17 +78,18 @@ pub(super) type Outcomes = Vec<(usize, Result<Done, Failure>)>;
 /// A record whose keyspace can take it.
 pub(super) struct Checked {
     pub(super) index: usize,
-    /// In the present incarnation.
+    /// The key, in the keyspace as it has been since it was last cleared.
     pub(super) key: ObjectKey,
     pub(super) settings: KeyspaceSettings,
     /// Those that have not expired; none for a join.
     pub(super) values: Vec<pb::RecordValue>,
-    /// That of the backup. If the plan leaves it here, it is joined.
+    /// The stored state from a backup. If the plan leaves it here, it is joined.
     pub(super) state: Option<Delta>,
     /// The lifetime that an element brings for its key, as it holds now.
     pub(super) stated: Option<Dated>,
     pub(super) span: Option<Span>,
     pub(super) is_of_backup: bool,
+    /// The version of a register in its backup; otherwise 0.
     version: u64,
 }
 
@@ -193,12 +200,14 @@ impl Gate {
         }
 
         let (mut settings, later) = core.keyspaces.admit(key.keyspace(), true)?;
+        // A read with a `local` quorum could miss what another zone has acknowledged.
         if let Some(copies) = quorums::read_across_zones(core, &key) {
             let copies = settings.read_copies().map_or(copies, |own| own.max(copies));
             settings.read_quorum = Some(KeyspaceQuorum::Copies(copies));
         }
 
         let state = has_state.then(|| Delta::decode(record.state)).transpose()?;
+        // In a backup, an ordinary key has a state, and a register has none.
         if mode.joins() && has_state == settings.linearizable {
             return Err(Failure::malformed(
                 "keyspace: it is of another kind than the record",
@@ -324,6 +333,7 @@ impl Gate {
         }
     }
 
+    /// Writes a record to a linearizable key, as one function that its replicas agree on.
     async fn write_register(&self, record: Checked, mode: Mode) -> Result<Done, Failure> {
         let value = record.values.first().cloned().unwrap_or_default();
         let (put, _) = self
@@ -389,6 +399,7 @@ impl Gate {
             }
         }
 
+        // The counts are nested: `unchanged` includes `kept`, which includes `outdated`.
         summary.kept += summary.outdated;
         summary.unchanged += summary.kept;
         summary

@@ -1,6 +1,7 @@
-//! What counts as a change of a response. Contexts, marks and the answers of replicas do not.
+//! Computes the *digest* of a read's response: the hash by which a watch tells whether the result
+//! has changed. Contexts and the answers of replicas are left out of it.
 //!
-//! Nor does the expiry time of a whole counter, set or map, which each of its writes may move.
+//! So is the expiry time of a whole counter, set or map, which each of its writes may move.
 
 use dynamokv_api::{Response, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -8,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The visible content of a response, in brief.
 #[derive(Default)]
 pub(super) struct Content {
-    /// The same at each node.
+    /// The hash of the content. It is the same at each node.
     pub(super) digest: u64,
     /// When the first value or the whole key expires, in milliseconds since the Unix epoch.
     pub(super) expires_ms: Option<u64>,
@@ -41,7 +42,7 @@ impl Content {
         content
     }
 
-    /// A dot or version names one write, so the bytes need no hash.
+    /// Adds the values of a key. The `clock` of a value names its write, so the bytes need no hash.
     fn add_values(&mut self, values: &[Value], has_more: bool, context: &[u8]) {
         for value in values {
             self.add(&value.clock);
@@ -51,8 +52,8 @@ impl Content {
         self.add_optional(has_more.then_some(context));
     }
 
-    /// The cursor itself differs between replicas. A last page adds nothing, so that it has the same
-    /// digest in earlier releases.
+    /// Adds whether a page has a successor; the cursor itself differs between replicas. A last page
+    /// adds nothing, so that it has the same digest in earlier releases.
     fn add_end(&mut self, has_next: bool) {
         if has_next {
             self.add("next");

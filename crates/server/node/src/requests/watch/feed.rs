@@ -24,13 +24,16 @@ pub(super) struct Feed {
     /// The summary of the last read, which spares a returning caller another one.
     pub(super) last: Mutex<Option<Summary>>,
     pub(super) reads: Cohorts<Result<Arc<Reading>, Failure>>,
+    /// The reads of all replicas, after a read that is older than what a caller has seen.
     pub(super) audits: Cohorts<Option<Audit>>,
+    /// The queue of the watches that wait for the key to become free.
     pub(super) line: Line,
 }
 
 /// What a read has found, and until when that holds.
 #[derive(Clone, Copy)]
 pub(super) struct Summary {
+    /// The hash of the response.
     pub(super) digest: u64,
     /// The number of wake-ups before the read began.
     pub(super) wakes: u64,
@@ -69,7 +72,9 @@ impl Feed {
 /// Runs one read at a time. The callers that arrive meanwhile share the next one, as in a group
 /// commit. So each gets a read that began after its call, as a linearizable key needs.
 pub(super) struct Cohorts<T> {
+    /// The result that the cohort which is forming will share.
     next: Mutex<Weak<OnceCell<T>>>,
+    /// Held while a read runs.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -94,6 +99,7 @@ impl<T: Clone> Cohorts<T> {
 
         let lead = || async {
             let _turn = self.turn.lock().await;
+            // The cohort is closed before its read begins, so later callers form the next one.
             *self.next.lock() = Weak::new();
             // Boxed, so that only the leader has the memory of a read.
             Box::pin(read()).await

@@ -1,4 +1,5 @@
-//! The watches that wait in turn for a key to become free, as the waiters of a lock do.
+//! A *line* queues the watches that wait for a key to become free (have no value), as the waiters
+//! of a lock do, so that they do not all race for it.
 //!
 //! Only the oldest one reads, so the others cost nothing. It leaves the line with the *offer* of
 //! the free key. The next one gets the same offer only if the key has not been written for
@@ -17,7 +18,8 @@ const OFFER: Duration = Duration::from_millis(50);
 pub(super) struct Line(Mutex<Option<Offer>>);
 
 struct Offer {
-    /// Tells a key that is still free from one that is free again, even if no read saw its holder.
+    /// The version of the free key. It tells a key that is still free from one that is free again,
+    /// even if no read saw its holder.
     version: u64,
     made: Instant,
 }

@@ -1,4 +1,5 @@
-//! The subscriptions of this node at one replica, as a state machine without I/O.
+//! Tracks which keys this node has subscribed to at one replica, on behalf of its watches. It is a
+//! state machine without I/O; `subscriptions` sends its messages.
 //!
 //! A *token* here is the hash of a key on the ring, not a watch token. To *wake* it makes the
 //! watches of that key read again.
@@ -6,6 +7,8 @@
 //! One message is on its way at a time. A token is woken when its subscription is confirmed, since
 //! it may have changed before. Each failure wakes some tokens in turn: so watches poll, at a bounded
 //! rate, while a replica is down or of a release without subscriptions.
+//!
+//! The replica keeps all subscriptions of this node under one *lease*, which each message renews.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -23,12 +26,13 @@ const POLLED_MAX: usize = 32;
 pub(super) struct Link {
     session: u64,
     sequence: u64,
-    /// The number in the last answer.
+    /// The number of the lease in the last answer.
     lease: Option<u64>,
     /// The wanted tokens, and whether the replica has confirmed each.
     tokens: BTreeMap<u64, bool>,
     /// The tokens that the replica has yet to add or remove.
     unsent: BTreeSet<u64>,
+    /// The last token that a failure has woken. The next failure goes on after it.
     last_polled: u64,
     is_renewal_due: bool,
     is_sending: bool,
@@ -77,6 +81,7 @@ impl Link {
         self.is_sending = true;
         self.is_renewal_due = false;
         self.sequence += 1;
+        // While the replica fails, a message carries no tokens, and only tests whether it answers.
         let unsent = std::iter::from_fn(|| self.unsent.pop_first());
         let (added, removed) = unsent
             .take(if self.is_failing { 0 } else { TOKENS_MAX })
@@ -95,6 +100,7 @@ impl Link {
     pub(super) fn answered(&mut self, sent: Subscribe, lease: u64) -> Vec<u64> {
         self.is_sending = false;
         self.is_failing = false;
+        // Another lease means that the replica has lost the subscriptions, so all are sent again.
         if self.lease.replace(lease).is_some_and(|old| old != lease) {
             self.unsent.extend(self.tokens.keys());
         }

@@ -7,6 +7,10 @@
 //! read share a [`feed`]. Those that wait for a lock first pass through its [`line`](mod@line).
 //!
 //! Invariant: only the token and the reads decide what a caller gets. Wake-ups only save time.
+//!
+//! A *place* is a permit of the limit on waiting watches. A *wake-up* is a replica's notice that
+//! the key may have changed. The *token* is the watch token, which records what the caller has
+//! seen.
 
 mod content;
 mod feed;
@@ -39,6 +43,8 @@ pub(crate) struct Watches {
     pub(crate) subscriptions: Subscriptions,
     places: Places,
     throttle: Throttle,
+    /// The reads that watches have made. The four counters below count the watches by how they
+    /// ended.
     reads: Counter,
     changed: Counter,
     unchanged: Counter,

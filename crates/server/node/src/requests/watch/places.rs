@@ -52,6 +52,7 @@ impl Places {
         let count = bytes.div_ceil(REQUEST_BYTES_PER_PLACE);
         let mut taken = self.0.lock();
         let own = taken.by_keyspace.get(keyspace).copied().unwrap_or(0);
+        // Half stays free, so that one keyspace cannot lock the others out.
         let limit = max.saturating_sub(taken.total - own) / 2;
 
         if own + count > limit {

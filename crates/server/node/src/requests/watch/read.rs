@@ -5,6 +5,9 @@
 //! collected, or a write was lost. An audit tells these apart. It asks the other nodes for a copy,
 //! and then reads all owners. Copies move only towards the owners, so it misses none at the nodes
 //! that answer.
+//!
+//! A *feed* is the state that the watches of one request share, and a *wake-up* a notice that the
+//! key may have changed. An *owner* is a replica.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,6 +35,7 @@ use crate::requests::Gate;
 const OVERDUE: Duration = Duration::from_millis(100);
 /// Interval between reads of a lease while the clock of this node is disputed.
 const WITHOUT_CLOCK: Duration = Duration::from_secs(1);
+/// Number of queues in which the keyspaces wait for the throttle.
 const QUEUES: usize = 32;
 
 /// The result of a read.
@@ -70,7 +74,8 @@ pub(super) enum Elsewhere {
 
 /// Lets the reads of watches queue, so that many wake-ups leave room for other requests.
 pub(super) struct Throttle {
-    /// By the hash of the keyspace. Only the first of each waits for permits, so they take turns.
+    /// A keyspace has the queue that its hash selects. Only the first read of each queue waits for
+    /// permits, so the keyspaces take turns.
     queues: [Mutex<()>; QUEUES],
     permits: Semaphore,
     count: usize,
@@ -88,7 +93,8 @@ impl Throttle {
         }
     }
 
-    /// Under a memory limit, the largest values of all reads fit into an eighth of it.
+    /// Waits until a read may run. Under a memory limit it takes several permits, so that the
+    /// largest values of all reads fit into an eighth of that limit.
     async fn enter(&self, keyspace: &str) -> Option<SemaphorePermit<'_>> {
         let limit = Budget::of_process().memory_limit().unwrap_or(usize::MAX);
         let at_once = limit / 8 / self.value_bytes_max.max(1);
@@ -111,6 +117,7 @@ pub(super) async fn read(
     gate.await_start().await?;
     gate.watches.reads.inc();
 
+    // Counted before the read, so that a wake-up during it causes another.
     let wakes = feed.wakes();
     let (call, responder) = parse(request, core.config.value_bytes_max)?;
     let admitted = gate.admit_with(&core.cluster.view(), call, |keyspace| {
@@ -204,6 +211,7 @@ pub(super) async fn audit(
     }
 
     let reading = read(gate, feed, request).await.ok()?;
+    // During a membership change, copies also move to nodes that were not asked as owners.
     if view.next.is_some() || core.cluster.fence() != view.fence {
         elsewhere = Elsewhere::Perhaps;
     }

@@ -1,5 +1,9 @@
-//! Keeps this node subscribed to each watched ring token at all its owners, and sends the wake-ups
-//! of this node as a replica.
+//! Subscribes this node to changes of its watched keys at all their owners (replicas). As a
+//! replica, it also sends the *wake-ups*: notices to subscribers that a key may have changed.
+//!
+//! A *token* here is the hash of a key on the ring. A *feed* is the state that the watches of one
+//! read request share. A *link* tracks the subscriptions at one replica, which keeps them for as
+//! long as their *lease* is renewed.
 //!
 //! Each owner wakes for its own copy. So a read that comes too early, before the replicas that it
 //! asks have the write, is followed by another. Without watches there is no message and no timer.
@@ -195,6 +199,8 @@ impl Subscriptions {
         }
     }
 
+    /// Drops the links that have nothing left to do, and returns the messages that the others must
+    /// send.
     fn due(&self) -> Vec<(NodeId, Subscribe)> {
         let links = &mut self.table.lock().links;
         links.retain(|_, link| !link.is_over());
@@ -207,7 +213,7 @@ impl Subscriptions {
     /// Ends the feeds and topics that no watch uses, and renews the rest. O(feeds).
     fn renew(&self) {
         let Table { topics, links } = &mut *self.table.lock();
-        // An idle feed has no place, so it stays only while there are few.
+        // An idle feed counts against no limit of watches, so it stays only while there are few.
         let feeds: usize = topics.values().map(|topic| topic.feeds.len()).sum();
         let ticks_max = if feeds > Places::max() {
             0
@@ -217,6 +223,7 @@ impl Subscriptions {
 
         topics.retain(|token, topic| {
             topic.feeds.retain(|_, kept| {
+                // Only the table holds a feed that no watch uses.
                 kept.idle_ticks += u8::from(Arc::strong_count(&kept.feed) == 1);
                 kept.idle_ticks <= ticks_max
             });

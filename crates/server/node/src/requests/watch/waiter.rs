@@ -7,6 +7,9 @@
 //!
 //! A watch *in turn* first waits in the [line](super::line) of its key, as the waiter of a lock
 //! does.
+//!
+//! A *wake-up* is a notice that the key may have changed. The *feed* shares wake-ups and reads
+//! among the watches of one request. A *place* is a permit of the limit on waiting watches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,13 +36,13 @@ use crate::requests::Gate;
 /// Long waits end at multiples of this time, so that their reads and replies share messages.
 const GRID_MS: u64 = 500;
 const LONG_WAIT: Duration = Duration::from_secs(5);
-/// A watch reads so often without a pause, since each owner wakes it for a write.
+/// Number of reads that a watch makes without a pause, since each replica wakes it for one write.
 const PROMPT_READS: u32 = 4;
 /// Longest pause between its later reads. Writes of other items of its key wake it in vain.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Interval between reads that are behind the token. The end of a partition sends no wake-up.
 const BEHIND_INTERVAL: Duration = Duration::from_secs(2);
-/// Pause before the second of them. A write is usually still on its way to a replica.
+/// Pause after the first read that is behind. A write is usually still on its way to a replica.
 const BEHIND_FIRST: Duration = Duration::from_millis(50);
 /// A watch whose reads are behind for so long ends early, to say so. Callers watch again at once,
 /// so this is also the pace of their requests.
@@ -177,6 +180,8 @@ impl<'a> Waiter<'a> {
 
     /// Returns the first response that differs from the token, or `None` at the end of the wait.
     async fn change(&mut self) -> Result<Option<Response>, Failure> {
+        // If the feed's last read has found what the caller has seen, the wait begins without a
+        // read.
         let last = *self.feed.last.lock();
         let mut known = last.filter(|last| self.has_seen(last.digest));
         let mut reads = 0;
@@ -304,6 +309,7 @@ fn encode(read: &Request) -> Result<Vec<u8>, Failure> {
     Ok(pb::WatchRequest::try_from(request)?.encode_to_vec())
 }
 
+/// Returns when a wait ends. A long one is rounded down to a multiple of `GRID_MS` after `origin`.
 fn end_of_wait(origin: Instant, arrived: Instant, wait: Duration) -> Instant {
     let end = arrived + wait.min(Watch::WAIT_MAX);
     if wait < LONG_WAIT {

@@ -1,4 +1,4 @@
-//! Counts the keys of a keyspace without listing them.
+//! Counts the keys of a keyspace without listing them, for the Redis command `DBSIZE`.
 //!
 //! Each of R owners tells the [sum](sums) of a partition: the number of its keys, and one hash of
 //! their states. If the sums are equal, a listing would find no key that needs a read, and would
@@ -69,6 +69,7 @@ pub(crate) async fn run(
         let range = ring.range_of(id);
         match agreed.filter(|_| range.first >= first_token) {
             Some(keys) => counter.keys += keys,
+            // The first partition is always begun, so that each call makes progress.
             None if id > first && counter.time.is_half_over() => break,
             None => {
                 if let Some(next) = counter.list(ring, id, start).await? {
@@ -157,6 +158,7 @@ impl Counter<'_> {
 
     /// Counts the keys among the entries of a listing. A key with a value and items has two.
     async fn count_listed(&self, entries: &[ObjectKey]) -> Result<u64, Error> {
+        // The two entries of a key may lie on two pages, and must count once.
         let counted_before = self.last_listed.as_ref().map(ObjectKey::key);
         let of_keys = entries.chunk_by(|one, other| one.key() == other.key());
         let keys = of_keys.map(|of_key| &of_key[0]);
@@ -180,6 +182,7 @@ impl Counter<'_> {
     }
 }
 
+/// Asks each owner for the sums of its partitions.
 struct SumScan<'a> {
     core: &'a DataPath,
     keyspace: &'a Keyspace,

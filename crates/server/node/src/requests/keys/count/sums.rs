@@ -1,4 +1,8 @@
-//! The sums of this node's partitions: how many keys of a keyspace each has, and one hash of them.
+//! Computes the *sum* of each of this node's partitions: how many keys of a keyspace it has, and
+//! one hash of them. A coordinator that gets equal sums from R replicas need not list those keys.
+//!
+//! A *register* is a linearizable key, and the *acceptor* is its Paxos store. An *object* is any
+//! other record.
 //!
 //! The acceptor updates the sums of registers with each write. Whether a counter, set or map exists
 //! depends on several records, so the sum of objects is made by listing them here. It is kept until
@@ -35,7 +39,7 @@ peer_request! {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Wanted {
-    /// The stored name.
+    /// The name of the keyspace on disk, which tells its incarnation too.
     #[prost(string, tag = "1")]
     pub(super) keyspace: String,
     /// Ascending.
@@ -45,7 +49,7 @@ pub(crate) struct Wanted {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Sums {
-    /// Of the first partitions that were asked for; at least one.
+    /// The sums of the first partitions that were asked for; at least one.
     #[prost(message, repeated, tag = "1")]
     pub(super) sums: Vec<Sum>,
 }
@@ -60,7 +64,7 @@ pub(crate) struct Sum {
     hash: u64,
 }
 
-/// The sums of objects that were asked for.
+/// The sums of objects that this node has computed, by keyspace and partition.
 #[derive(Default)]
 pub(crate) struct SumCache(Mutex<BTreeMap<Keyspace, BTreeMap<PartitionId, CachedSum>>>);
 
@@ -142,6 +146,7 @@ impl Summer<'_> {
             return Ok(Sum::default());
         };
 
+        // The version is read before the listing, so that a write during it outdates the sum.
         let version = store.objects_version(id, &self.keyspace);
         let cache = &self.core.key_sums.0;
         if let Some(cached) = cache.lock().get(&self.keyspace).and_then(|it| it.get(&id))
@@ -210,6 +215,7 @@ impl Summer<'_> {
                 return Ok((Sum { keys, hash }, holds_until_ms));
             }
         }
+        // The partition is too large. That is cached too, so that it is not listed again in vain.
         Ok((Sum::default(), u64::MAX))
     }
 }
