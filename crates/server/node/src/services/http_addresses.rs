@@ -1,4 +1,5 @@
-//! Where the members serve HTTP. By that, a client finds out whether its addresses belong together.
+//! Gossips the address of each member's HTTP port. With the list of them, a client finds out
+//! whether the addresses that it was given belong to one cluster.
 
 use crate::Error;
 use crate::base::Base;

@@ -7,10 +7,12 @@ use dynamokv_gossip::Gossip;
 use dynamokv_ring::NodeId;
 use dynamokv_rpc::pb::ClusterEvent;
 
-/// Its value has a line for each command, the latest first: its time, caller and text.
+/// The gossip key. Its value has a line for each command, the latest first: its time, caller and
+/// text.
 pub(crate) const KEY: &str = "orders";
 const COMMANDS_MAX: usize = 8;
 
+/// Returns the event of a command. Its text is cut to one short line, as the value in gossip needs.
 pub(crate) fn event(time_ms: u64, by: &str, text: &str) -> ClusterEvent {
     let end = text
         .char_indices()
@@ -25,6 +27,7 @@ pub(crate) fn event(time_ms: u64, by: &str, text: &str) -> ClusterEvent {
     }
 }
 
+/// Adds a command of this node to its value in gossip.
 pub(crate) fn publish(gossip: &mut Gossip, command: &ClusterEvent) {
     let new = format!("{} {} {}", command.time_ms, command.by, command.text);
     let earlier = gossip.kv(gossip.id(), KEY).unwrap_or_default().lines();

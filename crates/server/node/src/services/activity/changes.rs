@@ -1,5 +1,8 @@
 //! Derives events, such as a member that has gone down, by comparing two observations of this
 //! node's state. Each is a [`Look`].
+//!
+//! A *problem* is a finding of the health checks. A *decision* records whether a membership change
+//! was committed or aborted.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +26,7 @@ pub(super) struct Look {
 }
 
 impl Look {
+    /// Returns the events of the first observation: the start, and the problems that the node has.
     pub(super) fn at_start(&self, was_clean: bool) -> Vec<ClusterEvent> {
         // A restore leaves the store as a crash does.
         let how = if was_clean {
@@ -35,6 +39,7 @@ impl Look {
         [start].into_iter().chain(begun).collect()
     }
 
+    /// Returns the events between `last` and this observation.
     pub(super) fn since(&self, last: &Self) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
         // A node that has just joined reports only its own join. The other members are new to it,
@@ -125,6 +130,7 @@ impl Look {
     }
 }
 
+/// Returns the node that is down, if that is the problem.
 fn down(problem: &Problem) -> Option<NodeId> {
     let id = problem.subject.parse().ok();
     id.filter(|_| problem.kind == Kind::Down)

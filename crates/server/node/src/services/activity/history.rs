@@ -1,4 +1,7 @@
 //! Turns the counts of requests into the samples of the last hour, and into recent rates.
+//!
+//! A *sample* is the traffic of one period of 5 s. Recent rates are moving averages: the counts of
+//! earlier periods *fade*, or lose weight, with each period.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,6 +40,7 @@ impl History {
         let mut sum = Counts::default();
         for (name, counts) in requests.traffic.counts() {
             let (before, faded) = self.keyspaces.entry(name.to_owned()).or_default();
+            // `a.plus(factor, b)` is `a + factor * b`, so this is the growth in the period.
             let new = counts.plus(-1.0, *before);
             *before = counts;
             *faded = Counts::default().plus(FADE, faded.plus(1.0, new));

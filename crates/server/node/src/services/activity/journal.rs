@@ -1,4 +1,5 @@
-//! Keeps the latest events of this node over its restarts, and logs them.
+//! Keeps the latest events of this node, such as joins and admin commands, in its store, so that
+//! they outlast restarts. It also logs them.
 
 use std::collections::VecDeque;
 
@@ -10,6 +11,7 @@ use tokio::sync::Notify;
 
 /// Number of events that are kept. A new one overwrites the oldest.
 const EVENTS_MAX: usize = 1_000;
+/// The prefix of the events' names in the store's metadata.
 const ENTRY: &str = "event/";
 
 #[derive(Default)]
@@ -75,6 +77,7 @@ impl Journal {
             let mut kept = self.kept.lock();
             let kept = kept.get_or_insert_default();
             event.number = kept.back().map_or(1, |last| last.number + 1);
+            // The names repeat, so that an event overwrites the oldest one.
             let name = format!("{ENTRY}{}", event.number % EVENTS_MAX as u64);
             ObjectStore::stage_meta(&mut batch, &name, event.encode_to_vec());
             push(kept, event);

@@ -68,6 +68,7 @@ pub(crate) async fn run(
             let held = |target| Some((target, hints.held(target).ok()?.hints));
             let counted = hints.targets().into_iter().filter_map(held).collect();
             *activity.hints.lock() = counted;
+            // Counting takes longer with more hints, so it is then repeated less often.
             count_at = now + now.elapsed() * REST_FACTOR;
         }
         let kept = activity.hints.lock().values().sum();
@@ -95,6 +96,7 @@ pub(crate) async fn run(
     }
 }
 
+/// Observes the node, and returns the events since the last observation.
 fn events(
     base: &Base,
     catalog: &Catalog,
@@ -114,6 +116,7 @@ fn events(
     let mut last = activity.look.lock();
     let mut events = match &*last {
         Some(last) => look.since(last),
+        // The first start of a store follows no crash.
         None => look.at_start(base.store.opened_clean() || base.store.generation() <= 1),
     };
     *last = Some(look);

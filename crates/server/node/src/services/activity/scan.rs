@@ -1,4 +1,5 @@
-//! Counts the data of each keyspace, and finds the largest keys, while an operator asks for them.
+//! Counts this node's data of each keyspace, and finds the largest keys. A *pass* over the
+//! partitions of the node runs only while an operator keeps asking for the result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::base::workers::{Ended, Worker};
 use crate::cluster::quotas::Quotas;
 use crate::cluster::quotas::counting::Reader;
 
-/// A pass goes on for so long after the last look.
+/// A pass goes on for this time after an operator has last asked.
 const WANTED_FOR: Duration = Duration::from_secs(60);
 const REST_MIN: Duration = Duration::from_secs(2);
 
@@ -31,6 +32,7 @@ pub(crate) struct Scan {
 #[derive(Clone, Default)]
 pub(crate) struct Counted {
     pub(crate) keyspaces: BTreeMap<Keyspace, Usage>,
+    /// The share of all partitions that is counted, from 0 to 1.
     pub(crate) share: f64,
     pub(crate) began: Option<Instant>,
 }
@@ -79,12 +81,14 @@ pub(crate) async fn run(base: &Base, scan: &Scan, quotas: &Quotas, worker: &Work
             }
             counted.share += 1.0 / f64::from(ring.partitions());
             worker.progress(done, owned.len(), "partitions");
+            // The first pass shows partial results, so that the operator need not wait for its end.
             if is_first && usize::is_power_of_two(done) {
                 scan.counted.lock().clone_from(&counted);
             }
         }
 
         *scan.counted.lock() = counted;
+        // Keys that this pass has not met are no longer among the largest.
         quotas.largest.sweep();
         worker.rest(REST_MIN.max(reader.busy() * REST_FACTOR)).await;
     }

@@ -1,4 +1,8 @@
-//! Answers operators, and carries out the changes that they request.
+//! Implements the calls of operators: status, members, ring, settings, tokens and membership
+//! commands. `handlers` passes the gRPC calls on to here, and the larger ones have modules of their
+//! own.
+//!
+//! The *place* of a node is its weight and zone. An *exchange* is a comparison of anti-entropy.
 
 use std::collections::BTreeMap;
 
@@ -169,6 +173,8 @@ impl Services {
     pub async fn leave(&self, _: pb::LeaveRequest) -> Result<pb::LeaveResponse, AdminError> {
         let core = &self.core;
         let gossip = core.cluster.gossip();
+        // An earlier request that an operator has cancelled is taken back first. The guard allows a
+        // new one.
         let _alone = withdrawal::apply(core, &core.metadata).await?;
         let refused = |reason: &str| AdminError::Precondition(reason.to_owned());
         let needed = core.members_needed();
@@ -220,6 +226,7 @@ impl Services {
     ) -> Result<pb::SetPlaceResponse, AdminError> {
         let core = &self.core;
         let gossip = core.cluster.gossip();
+        // As in `leave`, a cancelled request is taken back first.
         let _alone = withdrawal::apply(core, &core.metadata).await?;
         let known = gossip.with(|gossip| {
             let profile = &gossip.local().profile;
@@ -302,6 +309,7 @@ impl Services {
             return keyspace_count::count(&self.core, request.cursor).await;
         }
 
+        // A cursor contains a key, which this caller may not read. So it gets only handles.
         let cursor = self.cursors.lock().resolve(&request.cursor)?;
         let mut part = keyspace_count::count(&self.core, cursor).await?;
         part.next = self.cursors.lock().keep(part.next);
@@ -362,6 +370,7 @@ impl Services {
         copy.map_err(AdminError::Failed)
     }
 
+    /// Returns the hints that this node holds, by the node that they are for.
     fn held(&self) -> Result<BTreeMap<NodeId, Held>, AdminError> {
         let hints = &self.hints;
         let targets = hints.targets().into_iter();

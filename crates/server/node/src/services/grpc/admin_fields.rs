@@ -1,4 +1,4 @@
-//! Checks the fields in the requests of operators.
+//! Parses and checks the fields in the requests of operators. A bad one is an `InvalidArgument`.
 
 use std::num::NonZeroU32;
 

@@ -1,4 +1,8 @@
-//! Builds the responses to operators from the node's state.
+//! Builds the responses to operators from the node's state: members, ring, transfers and problems.
+//!
+//! The *open* change is the membership change in progress, which leads from the current ring to the
+//! next one in *stages*. A *wish* is a request for such a change. The *view* is this node's
+//! snapshot of both rings and the live nodes.
 
 use std::collections::BTreeMap;
 
@@ -78,6 +82,7 @@ pub(super) fn transfers(
     config: &TransferConfig,
 ) -> pb::TransfersResponse {
     let limit = config.bytes_per_second.get();
+    // The response says 0 for no limit.
     let bytes_per_second_max = if limit == u64::MAX { 0 } else { limit };
     let Some(StreamInStatus {
         change,
@@ -127,6 +132,7 @@ pub(super) fn transfers(
     }
 }
 
+/// Returns the nodes that join in the change.
 fn coming(ring_state: &RingState, open: &Change) -> Vec<NodeId> {
     open.target
         .ids()
@@ -134,6 +140,7 @@ fn coming(ring_state: &RingState, open: &Change) -> Vec<NodeId> {
         .collect()
 }
 
+/// Returns the members whose weight or zone changes.
 fn altered(ring_state: &RingState, open: &Change) -> Vec<NodeId> {
     let altered = |id: &NodeId| {
         let before = ring_state.current.member(*id);
@@ -142,6 +149,7 @@ fn altered(ring_state: &RingState, open: &Change) -> Vec<NodeId> {
     open.target.ids().filter(altered).collect()
 }
 
+/// Returns the members that leave by their own request, and are not being removed.
 fn leaving(ring_state: &RingState, open: &Change) -> Vec<NodeId> {
     let stays = |id: &NodeId| open.target.contains(*id) || open.removing.contains(id);
     ring_state.current.ids().filter(|id| !stays(id)).collect()
@@ -182,7 +190,8 @@ pub(super) fn listed(gossip: &Gossip) -> impl Iterator<Item = &NodeState> {
         .filter(|state| !gossip.is_superseded(state))
 }
 
-/// Returns the members of both rings that gossip has not met since this node started.
+/// Returns the members of the current and the next ring that gossip has not met since this node
+/// started.
 pub(super) fn unmet(gossip: &Gossip) -> impl Iterator<Item = &Member> {
     let ring_state = gossip.ring_state().into_iter();
     let rings = ring_state.flat_map(|ring_state| {
@@ -258,6 +267,7 @@ fn member_info(state: &NodeState, gossip: &Gossip, view: &View) -> pb::Member {
     }
 }
 
+/// Returns for each member how many partitions it holds, and of how many it is the first replica.
 pub(super) fn ring_shares(ring: &dyn Placement) -> Vec<pb::RingShare> {
     let mut held: BTreeMap<NodeId, (u32, u32)> = ring
         .members()
@@ -282,6 +292,7 @@ pub(super) fn ring_shares(ring: &dyn Placement) -> Vec<pb::RingShare> {
         .collect()
 }
 
+/// Returns the partition, the replicas and the fallbacks of a key.
 pub(super) fn locate(locator: pb::KeyLocator, view: &View) -> Result<pb::KeyLocation, AdminError> {
     let key = object_key(&locator.keyspace, locator.key)?;
     let token = key.token();

@@ -1,4 +1,8 @@
-//! Shows and changes cluster settings and keyspaces for operators.
+//! Shows and changes cluster settings and keyspaces for operators. Keyspaces, late keys and denied
+//! certificates all appear as settings with a name and a value. `cluster::settings` has the rules.
+//!
+//! A *switch* is a setting that turns a feature on. An *incarnation* is one life of a keyspace,
+//! until it is cleared.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -49,7 +53,8 @@ pub(super) async fn change(
 
     let changes = changes_in(&request.changes);
 
-    // A single change has no others that its refusal could leave behind.
+    // Several changes get a dry run first, so that the refusal of one does not leave the others
+    // applied.
     let mut within = wait(request.wait_ms);
     if changes.len() > 1 {
         let began = Instant::now();
@@ -179,7 +184,7 @@ fn of_cluster(gossip: &Gossip) -> Vec<pb::ClusterSetting> {
     let earlier =
         SWITCHES.map(|name| set(name, ON, "on: a switch of an earlier release; always on"));
 
-    // The others are of another release.
+    // Settings that this release does not know are shown too, without a meaning.
     let is_shown_elsewhere = |name: &str| {
         Definition::of(name).is_some()
             || SWITCHES.contains(&name)
@@ -192,6 +197,7 @@ fn of_cluster(gossip: &Gossip) -> Vec<pb::ClusterSetting> {
     defined.chain(earlier).chain(others).collect()
 }
 
+/// Returns the entry of a setting that has a value.
 fn set(name: impl ToString, value: impl ToString, meaning: &str) -> pb::ClusterSetting {
     pb::ClusterSetting {
         name: name.to_string(),

@@ -1,4 +1,5 @@
-//! Creates, lists and revokes access tokens for operators.
+//! Answers the calls by which operators create, list and revoke access tokens. It checks and
+//! converts their fields; `cluster::settings::token_commands` changes the catalog.
 
 use std::time::Duration;
 
@@ -56,6 +57,7 @@ pub(super) fn list(core: &DataPath, request: pb::TokensRequest) -> pb::TokensRes
     } else {
         request.limit as usize
     };
+    // One record more than the limit tells where the next page begins.
     let mut records =
         token_commands::list(core, &core.metadata, request.first, limit.saturating_add(1));
     let next = records.get(limit).map(|record| record.id);
@@ -88,4 +90,5 @@ pub(super) async fn revoke(
     Ok(pb::RevokeTokenResponse {})
 }
 
+/// About 100 years.
 const VALID_FOR_MAX_S: u64 = 36_500 * 24 * 3_600;

@@ -1,4 +1,6 @@
-//! Carries out the admin commands of the service `Control`.
+//! Carries out the admin commands of the gRPC service `Control`: cancelling requests for membership
+//! changes, removing a lost zone, and two reports. `stranded` finds the data that new settings
+//! would make unusable, and `survival` tells what the loss of a zone or node would cost.
 
 use std::time::Duration;
 
@@ -37,6 +39,7 @@ pub(super) async fn run(
     Ok(reply)
 }
 
+/// Reports on the current ring, or on the one after the change that the request names.
 fn survival(
     core: &DataPath,
     request: &pb::SurvivalRequest,

@@ -1,5 +1,7 @@
 //! Reports the progress of anti-entropy to operators: when each partition was last compared with
 //! another replica, and for how long the two have differed.
+//!
+//! An *exchange* is one such comparison, and one of the two replicas *leads* it.
 
 use std::time::Duration;
 

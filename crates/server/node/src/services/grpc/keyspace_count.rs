@@ -1,4 +1,6 @@
-//! Counts the keys of all keyspaces, part by part, each on one of its owners.
+//! Counts the keys and bytes of all keyspaces for operators. Each call counts one *part*, as much
+//! of the ring as a limit of work allows, on one owner (replica), and returns the cursor of the
+//! next.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -125,6 +127,7 @@ pub(super) async fn part(base: &Base, cursor: Bytes) -> Result<Part, AdminError>
     let cursor = Cursor::decode(cursor).map_err(malformed)?;
     let view = base.cluster.view();
     let mut owners = view.current.owners(Token(cursor.token)).to_vec();
+    // This node is asked first, and nodes that are down last.
     owners.sort_by_key(|owner| (*owner != base.me, !view.live.contains(owner)));
 
     let mut failure = "this node knows no cluster".to_owned();
@@ -159,6 +162,7 @@ fn count_part(base: &Base, first: &Cursor) -> Result<Part, ReplicaError> {
 
     while let Some(at) = next.clone().filter(|_| work < PART_BYTES) {
         let partition = view.current.partition_of(Token(at.token));
+        // A `forgotten` partition is still being refilled, so another owner must count it.
         if !view.current.owns(base.me, partition) || view.forgotten.contains(&partition) {
             if at == *first {
                 return Err(Refusal::NotOwner.into());
@@ -170,6 +174,7 @@ fn count_part(base: &Base, first: &Cursor) -> Result<Part, ReplicaError> {
         let from = at.after.as_ref().map(ObjectKey::decode).transpose()?;
         let mut after = None;
         let mut visit = |key: ObjectKey, usage: Usage, bytes, state: Option<&State>| {
+            // Records from before the keyspace was cleared, or of its other kind, do not count.
             let (age, settings) = base.keyspaces.find(key.keyspace());
             if usage.keys > 0 && age.is_eq() && settings.linearizable == at.is_linearizable {
                 let sum = sums.entry(key.keyspace().to_string()).or_default();

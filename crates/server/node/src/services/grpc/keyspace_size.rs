@@ -1,4 +1,4 @@
-//! Estimates how much data a keyspace has.
+//! Estimates for operators how much data a keyspace has, from a sample of this node's own records.
 
 use std::ops::ControlFlow;
 
@@ -18,7 +18,7 @@ const RECORDS_MAX: usize = 20_000;
 /// Records of one partition that are read at most, before the task yields.
 const STEP_RECORDS: usize = 1_000;
 
-/// Reads partitions that this node owns, and multiplies what they have by their share of the ring.
+/// Reads partitions that this node owns, and scales what they have up to the whole ring.
 pub(super) async fn estimate(
     base: &Base,
     keyspace: &str,
@@ -58,6 +58,7 @@ struct Sample {
 const ALL_TOKENS: u128 = 1 << u64::BITS;
 
 impl Sample {
+    /// Adds the first records of a range, and the tokens that they cover.
     fn read(
         &mut self,
         base: &Base,
@@ -76,6 +77,7 @@ impl Sample {
             if read < STEP_RECORDS {
                 return ControlFlow::Continue(());
             }
+            // The sample covers the partition only up to this token.
             last = key.token();
             ControlFlow::Break(())
         };

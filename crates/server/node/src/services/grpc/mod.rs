@@ -3,8 +3,8 @@
 //! (`records`), and for the console (`monitor`). The gRPC side of the last three is in `handlers`,
 //! and that of the others in `dynamokv_rpc`.
 //!
-//! Rule: a node in quarantine serves nobody. Requests wait for up to a second after a start, and
-//! are then refused.
+//! Rule: a node in quarantine serves no request. Requests wait for up to a second after a start,
+//! and are then refused.
 
 mod admin;
 mod admin_fields;
@@ -62,12 +62,14 @@ pub struct Services {
     pub(crate) health: HealthChecks,
     pub(crate) activity: Activity,
     pub(crate) cursors: Mutex<cursors::Cursors>,
-    /// Held while the restart ticket of another node is read and changed.
+    /// Held while the restart ticket of another node is read and changed: the number by which that
+    /// node proves a clean stop (see `recovery::restart_ticket`).
     pub(crate) tickets: Mutex<()>,
     /// Number of keys whose expired values this node has deleted.
     pub(crate) expired: AtomicU64,
     pub(crate) workers: Arc<Mutex<Vec<Arc<Worker>>>>,
     pub(crate) address: String,
+    /// The state of the last transfer of partitions to this node.
     pub(crate) streaming: watch::Receiver<Option<StreamInStatus>>,
     pub(crate) topology: ArcSwap<topology::CachedTopology>,
 }
@@ -109,6 +111,7 @@ impl Services {
     }
 }
 
+/// Runs the checks that last as long as the server does.
 async fn follow_health(service: Arc<Services>, health: Health) {
     let checks = &service.health;
     let memory = checks.memory.get();
@@ -122,6 +125,7 @@ async fn follow_health(service: Arc<Services>, health: Health) {
     );
 }
 
+/// Keeps the gRPC health service in step with the readiness of the node.
 async fn follow_readiness(checks: &HealthChecks, health: &Health) {
     let mut changes = checks.cluster.changes();
     loop {

@@ -29,6 +29,7 @@ impl Services {
             self.streaming.borrow().as_ref(),
             &core.config.repair().transfer,
         );
+        // This report has only the totals of a transfer.
         transfers.streams.clear();
         let backup = backups::last(&core.metadata).unwrap_or_default();
         let hints = activity.hints.lock().clone().into_iter();
@@ -71,6 +72,7 @@ impl Services {
         let mut keyspaces: BTreeMap<_, _> = rates.into_iter().map(of_rate).collect();
 
         for (keyspace, usage) in counted.keyspaces {
+            // Records from before a keyspace was cleared or dropped may still be on disk.
             if usage.keys > 0 && !self.core.keyspaces.is_superseded(&keyspace) {
                 let shown = keyspaces.entry(keyspace.as_str().to_owned()).or_default();
                 shown.keys = usage.keys.unsigned_abs();

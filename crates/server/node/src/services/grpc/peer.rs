@@ -1,4 +1,9 @@
-//! Answers other nodes.
+//! Answers the requests of other nodes: replica reads and writes, forwarded writes, Paxos messages,
+//! repair and gossip.
+//!
+//! A request carries a *fence*, which tells what its sender knows of the ring, and is refused if
+//! that is too old for this node's *view* of the cluster. An *envelope* names the sender and the
+//! addressee of a message. `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::sync::Arc;
 
@@ -48,6 +53,8 @@ impl PeerService for Services {
 
         let fence = write.fence;
         self.core.replica.write(write).await?;
+        // A transfer may have passed the key since the first check of the fence, and so lack this
+        // write.
         self.core.cluster.check_still_admitted(&fence)
     }
 
@@ -69,6 +76,8 @@ impl PeerService for Services {
         }
 
         let fences: Vec<Fence> = writes.iter().map(|write| write.fence).collect();
+        // As for a single write, the fences are checked again, but only if the requirement has
+        // changed.
         let before = self.core.cluster.view().required;
         let mut results = self.core.replica.write_all(writes).await;
         if self.core.cluster.view().required != before {
@@ -140,6 +149,7 @@ impl PeerService for Services {
             .coordinator
             .write_forwarded(forwarded, write_options)
             .await;
+        // A missed deadline passes unchanged. Other errors get the details that a client needs.
         written.map_err(|error| match error {
             Error::DeadlinePassed { .. } => error,
             error => reported(self.core.me, error),
@@ -216,6 +226,8 @@ impl PeerService for Services {
         gossip.with(|gossip| gossip.overhear(message));
 
         let header = message.header();
+        // A node of another cluster with the same name shows that this one may have been created by
+        // mistake.
         let is_namesake = header.cluster_name == self.core.config.cluster;
         if let Some(cluster) = header.cluster_id.filter(|_| is_namesake) {
             self.health.bootstrap.overhear(&header.address, cluster);
@@ -254,6 +266,8 @@ impl Services {
         }
     }
 
+    /// Stores or redeems the number by which another node proves a clean stop. See
+    /// `recovery::restart_ticket`.
     async fn restart_ticket(
         &self,
         node: NodeId,
@@ -314,6 +328,8 @@ impl Services {
         Err(ReplicaError::Failed(reason.to_owned()))
     }
 
+    /// Checks the quarantine and the sender's fence, and returns the view in which to serve the
+    /// request.
     pub(super) fn admit(&self, fence: &Fence) -> Result<Arc<View>, ReplicaError> {
         if self.core.cluster.is_quarantined() {
             return Err(ReplicaError::Failed(QUARANTINED.to_owned()));

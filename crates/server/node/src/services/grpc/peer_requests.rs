@@ -1,4 +1,6 @@
-//! Answers each [`PeerRequest`] of other nodes.
+//! Dispatches each [`PeerRequest`] of another node to the module that has declared it. A request is
+//! a protobuf message whose field number tells its kind. Its *fence* tells which cluster and ring
+//! the sender knows.
 
 use bytes::Bytes;
 use dynamokv_coordinator::{Fence, Refusal, ReplicaError};
@@ -48,7 +50,8 @@ impl Services {
         self.core.blocking.run(self.dispatch(fence, request)).await
     }
 
-    /// A number that two kinds of peer request have is an unreachable pattern here.
+    /// Decodes a request, and answers it. If two kinds had the same number, the compiler would
+    /// report an unreachable pattern here.
     async fn dispatch(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
         let core = &self.core;
         let metadata = &core.metadata;

@@ -1,4 +1,9 @@
-//! Answers export, import, backup and restore.
+//! Implements the calls of export, import, backup and restore. The records themselves pass through
+//! `requests::records`; this file adds access tokens, checkpoints and the state of the cluster.
+//!
+//! A *checkpoint* is a text that the cluster keeps for a restore, and that says how far it has
+//! come. The *floor* is a number above which all new versions of *registers* (linearizable keys)
+//! lie, so that none repeats a version of the backup.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,6 +22,7 @@ use crate::local::admin_error::AdminError;
 use crate::registers::restore::{self, VERSION_MAX};
 use crate::requests::records::{self, Mode};
 
+/// Greatest number of access tokens in one request or response.
 const PAGE_TOKENS: usize = 1_024;
 
 peer_request! {
@@ -72,6 +78,8 @@ impl Services {
             .iter()
             .map(|record| record.keyspace.as_str())
             .collect();
+        // A batch counts only while the checkpoint begins with its `fence`. So a restore that was
+        // ended or taken over writes no more.
         for name in names {
             if let Ok(keyspace) = Keyspace::new(name)
                 && !backups::passes_fence(
@@ -234,6 +242,7 @@ impl Services {
     }
 }
 
+/// Converts the counts of a restore into those of an import, which never keeps a present value.
 fn without_kept(response: pb::RestoreBatchResponse) -> pb::WriteRecordsResponse {
     pb::WriteRecordsResponse {
         replaced: response.replaced,

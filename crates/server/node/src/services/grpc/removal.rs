@@ -1,4 +1,5 @@
-//! Carries out the commands that remove dead nodes: one, or all of a zone.
+//! Carries out the admin commands that remove dead nodes from the cluster: one, or all of a zone
+//! together with a new number of replicas. `membership::removal` records the request.
 
 use std::collections::BTreeSet;
 
@@ -52,6 +53,8 @@ pub(super) async fn remove_zone(
         without_majority,
         audience: Audience::Operator,
     };
+    // A gossiped removal cannot be withdrawn, so a disk that cannot save it must fail the command
+    // first.
     removal.test_disk().await?;
     for node in &lost {
         removal.end_join(*node).await?;
@@ -66,6 +69,7 @@ pub(super) async fn remove_zone(
                 .is_some_and(|ring_state| ring_state.in_a_ring(*id))
         });
 
+        // `planted` switches on a deliberate bug, and only in tests.
         let kept = gossip.ring_state().filter(|_| planted::is("replicas-kept"));
         let replicas = kept.map_or(replicas, |ring_state| ring_state.current.replicas);
         gossip.request_joint_removal(&lost, replicas, without_majority)
@@ -74,7 +78,7 @@ pub(super) async fn remove_zone(
     Ok(response)
 }
 
-/// Returns the nodes of a zone, if they can be removed and leave so many replicas.
+/// Returns the nodes of a zone, if they can be removed and the others can keep `replicas` copies.
 fn check_zone(
     core: &DataPath,
     zone: &Zone,
@@ -95,6 +99,7 @@ fn check_zone(
     lost.map_err(refused)
 }
 
+/// Returns the members of a zone, or why the state of the cluster forbids their removal.
 fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<NodeId>, String> {
     let ring_state = gossip
         .ring_state()

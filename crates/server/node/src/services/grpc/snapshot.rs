@@ -1,4 +1,5 @@
-//! Writes snapshots of a running node.
+//! Carries out the admin command that writes a snapshot of this running node, as a checkpoint of
+//! its storage engine below `snapshot-dir`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

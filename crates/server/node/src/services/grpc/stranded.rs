@@ -3,6 +3,9 @@
 //!
 //! The search has a time limit, so that a large cluster can change settings too. Keys are spread
 //! evenly over the ring, so a search that ends early misses only rare data.
+//!
+//! An *obstacle* is a rule that would then keep clients from some kind of record;
+//! `cluster::settings::stranding` foresees them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,6 +34,8 @@ pub(super) async fn find(
     let mut warnings = BTreeSet::new();
     let mut cursor = Some(Bytes::new());
     while let Some(from) = cursor.clone().filter(|_| Instant::now() < deadline) {
+        // A failure ends the search like its deadline: the cursor stays, and marks it as
+        // incomplete.
         let Ok(Ok(part)) = timeout_at(deadline, keyspace_count::part(core, from)).await else {
             break;
         };

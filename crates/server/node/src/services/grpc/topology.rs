@@ -1,4 +1,5 @@
-//! Describes to clients which nodes own which keys.
+//! Builds the *topology* for clients: the members and their addresses, from which a client computes
+//! the replicas of each key. It is cached for one *view*, this node's snapshot of the cluster.
 
 use std::sync::Arc;
 
@@ -13,7 +14,9 @@ use super::admin_format::count;
 /// The topology of the view with this `phase`.
 #[derive(Default)]
 pub(crate) struct CachedTopology {
+    /// Grows with each stage of a membership change.
     phase: u64,
+    /// The id of the cluster that this one replaces, as after a restore.
     predecessor: Option<u64>,
     topology: Option<Arc<Topology>>,
 }
@@ -38,6 +41,7 @@ impl Services {
 fn describe(view: &View, predecessor: Option<u64>, gossip: &GossipHandle) -> CachedTopology {
     let ring = view.read_ring();
     let topology = view.has_member(view.me).then(|| {
+        // Once reads use the next ring, the topology has the number of the change in progress.
         let change = match &view.next {
             Some(next) if next.fingerprint() == ring.fingerprint() => view.fence.change(),
             _ => view.fence.number,

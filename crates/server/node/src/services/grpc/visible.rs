@@ -17,6 +17,7 @@ pub(super) fn values(state: &State) -> Vec<pb::Value> {
 pub(super) fn local_copy(key: &ObjectKey, copy: &ReplicaState) -> pb::ReadLocalResponse {
     let state = &copy.state;
     let known = !state.context().is_empty();
+    // A key can have more siblings than fit into a response, so only the first part is shown.
     let page = Part::after(state.clone(), &CausalContext::new(), Part::BYTES_MAX);
     pb::ReadLocalResponse {
         values: values(&page.state),

@@ -1,4 +1,7 @@
 //! Checks the certificate of this node, and whether its ports are open to everyone.
+//!
+//! These are health checks. The *guard* holds the TLS credentials and the access rules of the
+//! ports, and is unset until they open.
 
 use std::time::Duration;
 
@@ -39,7 +42,8 @@ pub(super) fn lacks_server_auth(health: &HealthChecks) -> bool {
         .is_some_and(|guard| guard.lacks_server_auth())
 }
 
-/// Returns the ports that other machines reach, and that do not ask who calls.
+/// Returns the setting and address of each port that other machines can reach without an identity;
+/// none if the setting `insecure` accepts that.
 pub(super) fn open_ports(health: &HealthChecks) -> Vec<(&'static str, String)> {
     let config = &health.config;
     let Some(guard) = health.guard.get().filter(|_| !config.insecure) else {

@@ -1,4 +1,8 @@
-//! Checks whether the open membership change waits for free space on a disk.
+//! A health check: reports the nodes whose full disk holds up the membership change in progress.
+//!
+//! A change goes through *stages*, which each node acknowledges in gossip. A node is *relieved* if
+//! the change takes at least as many partitions from it as it gives it. A *register* is a
+//! linearizable key.
 
 use dynamokv_coordinator::View;
 use dynamokv_gossip::{Gossip, Stage};
@@ -31,6 +35,7 @@ fn lacking_space(gossip: &Gossip, view: &View, has_registers: bool) -> Vec<(Node
     }
 
     let blockers = gossip.change_blockers();
+    // A node that has not reached the stage `Streamed` is still receiving its partitions.
     let is_streaming = |id: NodeId| {
         let mark = gossip.member(id).and_then(|state| state.stage_mark());
         mark.and_then(|mark| mark.stage_of(open.id())) < Some(Stage::Streamed)

@@ -1,5 +1,8 @@
-//! What membership changes and requests wait for. All of it comes from gossip, so every node tells
-//! the same.
+//! Finds out what the membership change in progress (the *open* change) and the requests for
+//! further ones wait for, for the health checks and the status. All of it comes from gossip, so
+//! every node tells the same.
+//!
+//! A *wish* is such a request, as to join or to leave.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +26,8 @@ pub(crate) fn awaited(gossip: &Gossip, view: &View) -> BTreeSet<NodeId> {
     let needed = &ring_state.needed() - &gossip.change_view().excused;
     let absent = gossip.absent();
     let sources = lacking_sources(gossip, view, &needed);
+    // The change goes on without a member that is marked absent, if that stays and no transfer
+    // needs it.
     let is_passed_over =
         |id: &NodeId| absent.contains(id) && open.target.contains(*id) && !sources.contains(id);
 

@@ -1,4 +1,4 @@
-//! Warns before the disk is full.
+//! A health check: reports a problem while the disk has little free space, before writes stop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,7 @@ pub(crate) async fn watch(health: &HealthChecks) {
     }
 }
 
+/// Describes the shortage of free space; `None` if there is none.
 fn shortage(engine: &dyn Engine) -> Option<String> {
     let free_space_bytes = engine.disk_space()?.capacity();
     let statistics = engine.statistics().ok().flatten();
@@ -36,7 +37,8 @@ fn shortage(engine: &dyn Engine) -> Option<String> {
         .then(|| format!("writes stop after {} MiB", free_space_bytes >> 20))
 }
 
-/// A disk without any free space is reported as another kind of problem.
+/// Returns whether the free space is low. A disk without any is reported as another kind of
+/// problem.
 fn is_low(free_space_bytes: u64, data_bytes: u64) -> bool {
     let wanted_bytes = FREE_SPACE_BYTES_MIN.max(data_bytes / 100 * GROWTH_PERCENT);
     (1..wanted_bytes).contains(&free_space_bytes)

@@ -1,5 +1,5 @@
-//! Reports a shortage of file descriptors. Without one, a node can neither accept a connection nor
-//! open a table.
+//! A health check: reports a shortage of file descriptors. When none is left, a node can neither
+//! accept a connection nor open a file of its store.
 
 use std::time::Duration;
 use std::{fs, io};
@@ -35,6 +35,7 @@ fn open() -> io::Result<u64> {
 /// the open files.
 fn shortage(open: io::Result<u64>, limit: Option<u64>) -> Option<String> {
     match open {
+        // Listing the open files takes a descriptor itself.
         Err(error) => (error.raw_os_error() == Some(NONE_LEFT)).then(|| "none is left".to_owned()),
         Ok(open) => {
             let limit = limit.filter(|limit| open > limit - limit / 10)?;

@@ -1,4 +1,5 @@
-//! Reports the creations of keyspaces that wait for a member, late keys, and unfinished restores.
+//! A health check: reports the creations of keyspaces that wait for a member that is down, the
+//! keyspaces with late keys, and unfinished restores.
 
 use dynamokv_coordinator::View;
 

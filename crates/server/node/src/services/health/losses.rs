@@ -1,4 +1,5 @@
-//! Reports the entries that the engine has lost, and a compaction that does not advance.
+//! A health check: reports the entries that the storage engine has lost to damage, and a compaction
+//! that does not advance.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -23,6 +24,7 @@ pub(super) fn check(health: &HealthChecks, view: &View) {
     health.registers.acceptor.keep_damaged(has_only_copies);
     let named = engine.losses().into_iter();
     let named = named.filter(|loss| loss.entry.is_some());
+    // A lost record is a lost key only if no other node has a copy to repair it from.
     let (keys, others): (Vec<_>, Vec<_>) = named.partition(|loss| {
         has_only_copies && matches!(&loss.entry, Some((family, _)) if *family == Family::OBJECTS)
     });

@@ -4,6 +4,10 @@
 //! entered into the [`Problems`](crate::local::problems::Problems) of the node, by the checks here
 //! and by the background tasks. Log, gossip, `/readyz`, the status and the metrics report them from
 //! there. Items that fail again and again are in [`retries`](crate::local::problems::retries).
+//!
+//! A *problem* has a kind, a subject and a reason. A check passes all current problems of its kind
+//! to `problems.replace`, so those that it no longer finds end. The *view* is this node's snapshot
+//! of the rings and the live nodes, and a *register* is a linearizable key.
 
 pub(crate) mod certificate;
 mod change_space;
@@ -133,6 +137,7 @@ pub(crate) async fn watch_setup(health: &HealthChecks, gateways: &Gateways) {
     }
 }
 
+/// Returns the kinds of problems to gossip, without those that each node observes by itself.
 fn own_kinds(problems: &[Problem]) -> String {
     let kinds = problems.iter().map(|problem| problem.kind);
     let own = kinds.filter(|kind| kind.effect() != Effect::Observed);
@@ -182,7 +187,7 @@ pub(crate) fn check(health: &HealthChecks) {
     others(health, &view);
 }
 
-/// A problem of this node itself.
+/// Gives a reason the empty subject, which marks a problem of this node itself.
 fn own<R>(reason: Option<R>) -> Option<(&'static str, R)> {
     reason.map(|reason| ("", reason))
 }
@@ -193,6 +198,7 @@ fn membership(health: &HealthChecks, view: &View) {
     let member = view.has_member(health.me);
     let conflict = health.quarantine.is_conflict();
     let starting = member && health.cluster.is_quarantined() && !conflict;
+    // The id of the cluster is 0 until this node has met or created one.
     let knows_one = view.fence.cluster != 0;
     let waits_for = || {
         health
@@ -215,6 +221,7 @@ fn membership(health: &HealthChecks, view: &View) {
     let doubt = doubt.filter(|_| health.store.has_expiring_values());
     problems.replace(Kind::Expiry, own(doubt));
 
+    // The `forgotten` partitions are those that this node has yet to refill.
     let forgotten = view.forgotten.iter();
     let left = forgotten.filter(|id| view.current.owns(view.me, **id));
     let mut left: BTreeSet<_> = left.copied().collect();
@@ -273,7 +280,8 @@ fn bootstrap(health: &HealthChecks, view: &View) {
     health.problems.replace(Kind::OlderCluster, own(details));
 }
 
-/// Checks why this node is in no ring of its cluster: it has not joined yet, or is leaving.
+/// Checks why this node is in neither the current nor the next ring: it has not joined yet, or is
+/// leaving.
 fn outside_the_rings(health: &HealthChecks, view: &View, is_outside: bool) {
     let gossip = health.cluster.gossip();
     let status = gossip.with(|gossip| gossip.local().profile.status);
@@ -311,8 +319,8 @@ fn refill(health: &HealthChecks, view: &View, left: &BTreeSet<PartitionId>) -> S
     }
 }
 
-/// Returns settings that differ from the cluster's. One with the default value may not have been
-/// set at all.
+/// Returns the settings of this node that conflict with the cluster's. One with the default value
+/// is left out, since it may not have been set at all.
 fn unheeded(config: &NodeConfig, view: &View) -> Vec<(&'static str, String)> {
     let usual = NodeConfig::default();
     let ring = &view.current;
@@ -438,7 +446,7 @@ fn counts(health: &HealthChecks, view: &View) {
 
 /// Checks the other nodes, and what waits for them.
 fn others(health: &HealthChecks, view: &View) {
-    // A name that lists only this node has nothing else to answer.
+    // If the seeds resolve only to this node, no answer is to be expected from them.
     let is_listed_alone = health.seeds.others().is_ok_and(|others| others.is_empty());
     let other_seeds: &[String] = match is_listed_alone {
         true => &[],

@@ -1,4 +1,5 @@
-//! Reports the commands that the Redis ports of the cluster have refused.
+//! A health check: reports the commands that the Redis ports of the cluster have refused, since
+//! many client libraries hide such errors. Each node gossips the refusals that it knows.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +30,7 @@ pub(super) fn check(health: &HealthChecks) {
     let mut found = BTreeMap::new();
     for (keyspace, command) in all.iter().flat_map(|text| Refusals::decode(text)) {
         let settings = keyspaces.by_name(keyspace.as_str());
+        // The problem ends as soon as its cause is mended, though the refusal is still remembered.
         let is_allowed_now = NEED_NON_ATOMIC.contains(&command) && settings.non_atomic
             || command == SIBLING_WRITE && settings.allows_redis_siblings()
             || command == FIRST_WRITE && keyspaces.is_created(keyspace.as_str());

@@ -1,4 +1,5 @@
-//! Reports the nodes that an upgrade has left behind.
+//! A health check: reports the nodes that an upgrade has left behind. These are the running nodes
+//! whose release is outdated, and those for which the migration from an earlier data format waits.
 
 use dynamokv_ring::NodeId;
 

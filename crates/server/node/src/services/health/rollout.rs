@@ -1,4 +1,8 @@
-//! Decides whether a rollout or a drain may go on to the next node.
+//! Decides whether a rolling restart or the drain of a machine may go on to the next node.
+//! Platforms ask by an HTTP probe.
+//!
+//! The `Audience` decides whether a reason is worded for an operator, or for a program that hosts
+//! the node.
 //!
 //! It judges only this node. If a node that is down made the others fail too, a platform would take
 //! them all for broken. The exception is a new node, which may wait once for an

@@ -22,6 +22,7 @@ const REDIS_DATABASES: &str = "redis-databases";
 /// Nodes and gateways that a problem names for each value.
 const NAMED_MAX: usize = 5;
 
+/// A process that has some value of a setting.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Holder {
     Node(NodeId),
@@ -35,6 +36,7 @@ type Holders = BTreeMap<String, BTreeSet<Holder>>;
 /// Gossips the settings of this node and its gateways, and reports the differences among all that
 /// are live. O(members).
 pub(super) fn check(health: &HealthChecks, view: &View, gateways: &Gateways) {
+    // This node knows no cluster yet.
     if view.fence.cluster == 0 {
         return;
     }
@@ -57,6 +59,7 @@ pub(super) fn check(health: &HealthChecks, view: &View, gateways: &Gateways) {
 
 /// Returns the settings by their effect, so that two spellings of one value are equal.
 fn words(config: &NodeConfig, copies: usize) -> String {
+    // A majority is gossiped as a word, which does not depend on the N that a node knows.
     let quorum = |quorum: NonZeroUsize| match quorum.get() == copies / 2 + 1 {
         true => "majority".to_owned(),
         false => quorum.to_string(),

@@ -34,6 +34,8 @@ struct Attempt {
 impl StoreProbe {
     /// Tests the store for as long as the node runs, unless other writes show that it works.
     pub(crate) async fn run(&self, store: &ObjectStore, worker: &Worker) -> Ended {
+        // The newest durable write at the end of the last turn of the loop. A newer one is not the
+        // test's own, and shows that the disk works.
         let mut settled = store.newest_durable();
         let mut due = Instant::now();
         loop {

@@ -19,7 +19,8 @@ const NOTICE_MAX_S: u64 = 14 * DAY_S;
 #[derive(Default)]
 pub(super) struct TokenExpiries {
     by_id: BTreeMap<u64, Expiry>,
-    /// The version of the cluster's tokens that these are; `None` before the first check.
+    /// The version of the cluster's tokens from which `by_id` was built; `None` before the first
+    /// check.
     version: Option<u64>,
 }
 
@@ -31,7 +32,7 @@ struct Expiry {
 }
 
 impl TokenExpiries {
-    /// O(tokens) while none changes.
+    /// Updates the problem. O(tokens) while none changes.
     pub(super) fn check(&mut self, health: &HealthChecks) {
         if !health.keyspaces.is_known() {
             return;
@@ -42,6 +43,7 @@ impl TokenExpiries {
         let version = Some(tokens.version());
         if version != self.version {
             let expiry = |(id, at_s)| {
+                // A known token keeps its notice time, which depends on when it was first seen.
                 let new = Expiry::new(at_s, now_s, self.version.is_none());
                 (id, self.by_id.get(&id).copied().unwrap_or(new))
             };
@@ -80,8 +82,8 @@ impl Expiry {
         Self { at_s, notice_s }
     }
 
-    /// A long-lived token stays due for a day after its end, when its clients fail. A short-lived
-    /// one is meant to end.
+    /// Returns whether the token is reported now. A long-lived one still is for a day after it has
+    /// expired, when its clients fail. A short-lived one is meant to expire.
     fn is_due(&self, now_s: u64) -> bool {
         match now_s.checked_sub(self.at_s) {
             Some(ago_s) => ago_s < DAY_S && self.notice_s > DAY_S,

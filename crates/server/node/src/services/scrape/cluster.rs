@@ -1,4 +1,5 @@
-//! Metrics of gossip, the ring, hints and anti-entropy.
+//! Writes the Prometheus metrics of gossip, the clock, the ring, hints and anti-entropy
+//! (`exchange`). `local::metrics::catalogue` names and describes each.
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;

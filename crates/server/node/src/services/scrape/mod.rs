@@ -24,6 +24,7 @@ pub(crate) struct Scrape {
     pub(crate) service: Arc<Services>,
     pub(crate) load: Load,
     pub(crate) redis_connections: Option<Limit>,
+    /// The gRPC health service, which also knows whether the server is starting or stopping.
     pub(crate) health: Health,
 }
 
@@ -42,6 +43,7 @@ impl Scrape {
         let hottest = self.service.hottest();
         let largest = self.service.largest();
         for (metric, keys) in [(metric::HOTTEST, hottest), (metric::LARGEST, largest)] {
+            // Only the top key is reported, and its label names only the keyspace.
             let first = keys.first();
             page.gauges(
                 &metric,
@@ -133,7 +135,8 @@ impl Scrape {
     }
 }
 
-/// Every kind has a value, so that alerts find the metric.
+/// Writes the number of problems of each kind, and the age of the oldest. Every kind has a value,
+/// so that alerts find the metric.
 fn problems(page: &mut Page<'_>, report: &[Problem]) -> fmt::Result {
     let each = |value: fn(&[Duration]) -> f64| {
         Kind::ALL.iter().map(move |kind| {

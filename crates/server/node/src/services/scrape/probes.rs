@@ -1,4 +1,5 @@
-//! Answers the HTTP port for operators' tools.
+//! Connects the node to the HTTP endpoints for operators' tools: readiness, the probe by which a
+//! rolling restart may go on to the next node, warnings and metrics.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Metrics of the store and its engine.
+//! Writes the Prometheus metrics of the store, its engine and its disk. `local::metrics::catalogue`
+//! names and describes each.
 
 use std::fmt;
 
@@ -63,6 +64,7 @@ pub(super) fn write(page: &mut Page<'_>, base: &Base) -> fmt::Result {
     page.counter(&metric::BACKGROUND_ERRORS, engine.background_errors)?;
 
     page.gauge(&metric::MEMORY, engine.memory_bytes)?;
+    // An engine that states no limit of its own is bounded by that of the node.
     let memory_max = match engine.memory_bytes_max {
         0 => (base.config.memory_limit_mib.unwrap_or(0) as u64).saturating_mul(1 << 20),
         of_engine => of_engine,

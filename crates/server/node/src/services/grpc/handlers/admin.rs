@@ -1,4 +1,5 @@
-//! Serves `Admin` and `Keyspaces`.
+//! Serves the gRPC services `Admin` and `Keyspaces`, by passing each call on to the method of the
+//! same name in `Services`.
 
 use std::sync::Arc;
 
@@ -8,6 +9,8 @@ use tonic::{Request, Response};
 
 use super::{Answer, Handler, access};
 
+/// Implements `Admin`. *Queries* are answered directly. *Commands* run to their end even if the
+/// caller leaves, and are recorded in the audit log.
 macro_rules! admin {
     (
         queries { $($call:ident($request:ident) -> $response:ident;)* }
@@ -29,6 +32,7 @@ macro_rules! admin {
                 &self,
                 request: Request<pb::ReadLocalRequest>,
             ) -> Answer<pb::ReadLocalResponse> {
+                // The response shows values, so the caller needs the role for a get of that key.
                 let pb::ReadLocalRequest { keyspace, key } = request.get_ref().clone();
                 let read = dynamokv_api::Request::new(keyspace, key, Get::default());
                 access(&request)?.authorize(&read).map_err(|failure| status_of(failure.into()))?;

@@ -1,4 +1,7 @@
 //! Runs admin commands to their end, and records them in the audit log and as events.
+//!
+//! Each kind of request implements `AdminCommand`, and describes itself as *changes*: pairs of a
+//! subject, such as `node/ID`, and what is to become of it.
 
 use std::sync::Arc;
 
@@ -56,6 +59,8 @@ impl AdminCommands {
         }
     }
 
+    /// Checks the caller, and runs a command in a task of its own, so that a caller that
+    /// disconnects cannot stop it halfway.
     pub(super) async fn run<C: AdminCommand, F>(
         &self,
         request: Request<C>,
@@ -83,6 +88,7 @@ impl AdminCommands {
             record.outcome = format!("{name} does not have the role `operate`, which {part} needs");
             return Err(denied(record.outcome.clone()));
         }
+        // A caller that denied its own certificate would lock itself out.
         let is_own = |subject: &str| {
             let named = subject
                 .strip_prefix("certificate/")
@@ -186,6 +192,7 @@ impl Drop for Record {
     }
 }
 
+/// Returns the changes of a command that has one subject.
 pub(super) fn one(subject: impl Into<String>, change: impl Into<String>) -> Vec<(String, String)> {
     vec![(subject.into(), change.into())]
 }

@@ -1,4 +1,6 @@
-//! Serves `Control`.
+//! Serves the gRPC service `Control`, whose one method `Run` carries several operations, such as a
+//! cancellation or the removal of a zone. This file checks the role of the caller, and describes
+//! each operation for the audit log.
 
 use std::sync::Arc;
 
@@ -32,11 +34,13 @@ impl Control for Handler {
 /// Checks the role of the caller, which depends on the operation and so is not known by the path.
 fn authorize(request: &Request<ControlCall>) -> Result<(), Status> {
     let access = access(request)?;
+    // Where no identities are required, everything is allowed.
     let Some(identity) = access.identity() else {
         return Ok(());
     };
 
-    // It tells only what every identity can derive from the ring and the settings.
+    // The report on the loss of zones tells only what every identity can derive from the ring and
+    // the settings.
     let is_for_all = matches!(request.get_ref().operation, Some(Operation::Survival(_)));
     if is_for_all || identity.has_for_all(Role::Maintain) {
         return Ok(());

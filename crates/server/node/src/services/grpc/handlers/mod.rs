@@ -20,6 +20,7 @@ use super::Services;
 
 type Answer<T> = Result<Response<T>, Status>;
 
+/// Implements all these services, each in one of the modules here.
 struct Handler {
     service: Arc<Services>,
     commands: AdminCommands,

@@ -1,4 +1,5 @@
-//! Serves `Monitor`, `Resources` and `Workers`.
+//! Serves the gRPC services `Monitor`, `Resources` and `Workers`, which report the activity of this
+//! node, its use of memory and disk, and its background tasks.
 
 use dynamokv_api::{Caller, Get};
 use dynamokv_rpc::pb::monitor_server::Monitor;
@@ -25,6 +26,7 @@ impl Monitor for Handler {
         request: Request<pb::ReadUsageRequest>,
     ) -> Answer<pb::ReadUsageResponse> {
         let mut usage = self.service.read_usage();
+        // These lists name keys, so a caller sees only those that it may read.
         if let Some(identity) = access(&request)?.identity() {
             for keys in [&mut usage.hottest, &mut usage.largest] {
                 keys.retain(|of| identity.has_for_key(Role::Read, &of.keyspace, &of.key));
@@ -37,6 +39,7 @@ impl Monitor for Handler {
         &self,
         request: Request<pb::ReadCopyRequest>,
     ) -> Answer<pb::ReadCopyResponse> {
+        // The response shows values, so the caller needs the role for a get of that key.
         let pb::ReadCopyRequest { keyspace, key, .. } = request.get_ref().clone();
         let read = dynamokv_api::Request::new(keyspace, key, Get::default());
         let authorized = access(&request)?.authorize(&read);

@@ -1,4 +1,9 @@
-//! Serves `Records`, `Backups` and `Recovery`.
+//! Serves the gRPC services `Records`, `Backups` and `Recovery`, for export, import, backup and
+//! restore. Calls that concern access tokens, versions or checkpoints run as audited admin
+//! commands.
+//!
+//! A *checkpoint* is a text that the cluster keeps for a restore, and that says how far it has
+//! come.
 
 use std::sync::Arc;
 
@@ -167,6 +172,7 @@ struct RestoreStep {
 impl RestoreStep {
     /// Says that the restore has started or ended; `None` for the steps between.
     fn milestone(&self) -> Option<String> {
+        // A request without a text only reads the checkpoint, and an empty text ends the restore.
         if self.checkpoint.text.as_ref()?.is_empty() {
             let end = match self.description.as_deref() {
                 Some("abandoned") => "abandoned",

@@ -1,4 +1,8 @@
-//! Predicts the effect of a membership change before it is made.
+//! Predicts the effect of a membership change before it is made: which partitions and how many
+//! bytes would move, and what an operator should be warned of.
+//!
+//! The *open* change is the one in progress, and a preview begins where that ends. A `Density`
+//! estimates the size of partitions from samples of this node's store.
 
 pub(super) mod warn;
 
@@ -46,6 +50,8 @@ pub(super) fn preview(
     let write_quorum = quorums.write_of(target.replicas).get();
     let mut warnings = Vec::from_iter(warn::too_few(&target, write_quorum));
     warnings.extend(survival::report(core, &next).warnings);
+    // A change of N waits for every member that stays. Other changes can pass over one that is
+    // down.
     let allows_absence = target.replicas == before.replicas;
     if !gives_up_join {
         warnings.extend(warn::down(&before, &target, &live, allows_absence));
@@ -104,6 +110,7 @@ struct Change {
     target: RingMembers,
 }
 
+/// Works out the members before and after the change that a request describes.
 fn change(core: &DataPath, request: &pb::PreviewChangeRequest) -> Result<Change, AdminError> {
     let wait = || AdminError::Precondition("this node is waiting to join a cluster".to_owned());
     let (ring_state, live) = core
@@ -124,6 +131,7 @@ fn change(core: &DataPath, request: &pb::PreviewChangeRequest) -> Result<Change,
     let (before, target) = if gives_up_join {
         (ring_state.current.clone(), ring_state.current.clone())
     } else if *request == pb::PreviewChangeRequest::default() {
+        // An empty request previews the next planned change, or else the open one.
         let coming = core.cluster.gossip().with(|gossip| gossip.next_members());
         match (coming, &ring_state.open) {
             (Some(target), Some(open)) => (open.target.clone(), target),
@@ -285,6 +293,7 @@ fn planned(
             "replicas: {replicas}, but must be {least} to {REPLICAS_MAX}"
         ));
     }
+    // A larger N takes effect only once there are that many members.
     let is_due = replicas <= members.len();
     Ok(RingMembers {
         number: before.number.saturating_add(1),
@@ -293,6 +302,7 @@ fn planned(
     })
 }
 
+/// Returns a member with the weight and zone that the request gives it.
 fn placed(member: Member, node: &pb::PlannedNode) -> Result<Member, AdminError> {
     let asked: NonZeroU32 = node.weight.map_or(Ok(member.weight), weight)?;
     let stands: Zone = node

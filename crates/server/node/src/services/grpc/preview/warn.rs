@@ -1,4 +1,5 @@
-//! The warnings of a preview.
+//! The warnings in the preview of a membership change. Each function checks one risk, and words it
+//! for operators. `before` and `target` are the members, with their N, before and after the change.
 
 use std::collections::BTreeSet;
 
@@ -120,6 +121,7 @@ pub(super) fn data_loss(
             .count();
         if gone == owners.len() {
             without_copy += 1;
+        // The write of a linearizable key needs only a majority, whatever W is.
         } else if gone >= acknowledged.min(owners.len() / 2 + 1) {
             without_quorum += 1;
         }

@@ -1,4 +1,7 @@
 //! Tells operators what the loss of each zone, or of one more node, would cost the keyspaces.
+//!
+//! A *rule* is the quorums that requests need, and a *group* is the keyspaces with one rule.
+//! `dynamokv_coordinator::quorum::survival` counts the partitions that a loss affects.
 
 mod rules;
 mod summary;

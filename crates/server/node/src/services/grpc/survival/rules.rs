@@ -1,4 +1,5 @@
-//! Groups the keyspaces by their quorums.
+//! Groups the keyspaces by their *rule*: the quorums that their requests need. The report on the
+//! loss of zones and nodes has one line for each group.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -65,6 +66,7 @@ pub(super) fn groups(table: &Table, defaults: Quorums, replicas: usize) -> Vec<G
     groups
 }
 
+/// Returns the quorum of a keyspace, or the node's default if it sets none.
 fn quorum(own: Option<KeyspaceQuorum>, default: NonZeroUsize) -> Quorum {
     match own {
         Some(KeyspaceQuorum::Copies(copies)) => Quorum::Copies(copies.get() as usize),

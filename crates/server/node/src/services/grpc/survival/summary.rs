@@ -1,5 +1,8 @@
 //! Summarizes what the loss of each zone or node would cost. Zones with the same effects share a
 //! paragraph, so that the text does not grow with the cluster.
+//!
+//! A *group* is the keyspaces with the same quorums, and a `Loss` counts the partitions that each
+//! effect concerns.
 
 use dynamokv_coordinator::quorum::survival::{Loss, Rule, Survival};
 use dynamokv_rpc::pb;
@@ -33,6 +36,7 @@ impl Summary<'_> {
             .collect()
     }
 
+    /// Tells what fails already. Returns `None` while all members are up.
     fn of_now(&self) -> Option<pb::Paragraph> {
         let verb = match self.down.len() {
             0 => return None,
@@ -47,6 +51,7 @@ impl Summary<'_> {
         Some(self.paragraph(format!("while {names} {verb} down"), lines))
     }
 
+    /// Tells the worst that the loss of any one of these zones does.
     fn of_zones(&self, alike: &[&ZoneLoss]) -> pb::Paragraph {
         let line = |(index, group)| {
             let worst = worst(alike.iter().map(|zone| zone.losses[index]));
@@ -127,7 +132,8 @@ fn worst(losses: impl Iterator<Item = Loss<u32>>) -> Loss<u32> {
     })
 }
 
-/// Groups the zones for which each effect concerns no partition, some or all alike.
+/// Groups the zones whose loss is alike: each effect concerns no partition in all of them, or some
+/// partitions, or all.
 fn like_zones<'a, 'z>(zones: &'a [ZoneLoss<'z>], partitions: u32) -> Vec<Vec<&'a ZoneLoss<'z>>> {
     let is_partial = |affected: u32| (1..partitions).contains(&affected);
     let differ = |one, other| one != other && !(is_partial(one) && is_partial(other));
@@ -146,6 +152,7 @@ fn like_zones<'a, 'z>(zones: &'a [ZoneLoss<'z>], partitions: u32) -> Vec<Vec<&'a
     sets
 }
 
+/// Returns the words by which a line names a group.
 fn subject(group: &Group) -> String {
     let rule = describe(group.rule);
     match group.rule {
