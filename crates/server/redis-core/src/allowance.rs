@@ -1,5 +1,6 @@
-//! Limits of the work and memory of one [`Program`]. *Work* is an estimate of CPU time, in units of
-//! about a nanosecond.
+//! Limits of the work and memory of one [`Program`], which is the Redis commands for one key.
+//! *Work* is an estimate of CPU time, in units of about a nanosecond. The `meter` counts against
+//! them.
 
 use std::fmt;
 

@@ -2,6 +2,9 @@
 //!
 //! Lua does not tell that an instruction has compared long strings, rehashed a table, collected
 //! garbage, or walked a chain of colliding hashes. And no count sees the misses of a cache.
+//!
+//! *Work* is estimated CPU time in nanoseconds, which the `meter` counts. The *risk* is the most
+//! work that may have been done since the stopwatch was last read.
 
 use std::time::Duration;
 
@@ -24,8 +27,9 @@ impl Backstop {
         }
     }
 
-    /// Returns whether the time is a quarter above that of `work_max`. A reading can be a system
-    /// call, so there is none until the risk is a good part of that, and none for a short program.
+    /// Adds `risk`, and returns whether the measured time exceeds `work_max` by a quarter. A
+    /// reading can be a system call, so there is none until the risk is a quarter of `work_max`,
+    /// and none at all for a short program.
     pub(crate) fn is_reached(&mut self, risk: u64, work_max: u64) -> bool {
         self.risk = self.risk.saturating_add(risk);
         if self.risk <= work_max / 4 {
@@ -33,6 +37,7 @@ impl Backstop {
         }
 
         let reading = (self.stopwatch)();
+        // The first reading only starts the measurement.
         let before = self.last_reading.replace(reading).unwrap_or(reading);
         self.elapsed += reading.saturating_sub(before);
         self.risk = 0;

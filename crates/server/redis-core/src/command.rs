@@ -1,4 +1,5 @@
-//! A command on keys, and what is known of it before it runs.
+//! Parses a Redis command on keys, and tells what is known of it before it runs: its keys, and
+//! whether it writes or reads.
 //!
 //! The *words* of a command are its name and its arguments. Its [`Spec`] is its row in the table of
 //! commands.
@@ -84,7 +85,7 @@ impl Spec {
         commands::ALL.iter().copied().flatten()
     }
 
-    /// Lets it run where the last writer wins.
+    /// Lets the command run in a last-writer-wins keyspace too, where nothing makes it atomic.
     pub(crate) const fn anywhere(mut self) -> Self {
         self.needs_agreement = false;
         self
@@ -124,6 +125,7 @@ impl Command {
             rows.sort_by_key(|(name, _)| name.rank());
             rows
         });
+        // A name is compared as a number, so the search needs no comparison of strings.
         let rank = Keyword::new(name).rank();
         let position = SORTED.binary_search_by_key(&rank, |(name, _)| name.rank());
         position.ok().map(|position| SORTED[position].1)
@@ -172,6 +174,7 @@ impl Command {
         }
     }
 
+    /// Returns the words from the first key to the last.
     fn words_with_keys(&self) -> Option<&[Bytes]> {
         let Some(position) = self.spec.key_count_at else {
             let last = usize::try_from(self.spec.keys.1).unwrap_or(self.words.len() - 1);

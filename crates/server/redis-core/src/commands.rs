@@ -1,4 +1,7 @@
-//! The table of commands.
+//! The table of all Redis commands on keys, and the helpers that several groups of them share.
+//!
+//! A handler gets the one `Key` on which it runs, and the *words* of its command: the name, then
+//! the arguments. Each module has the rows of its commands, with name, arity and handler.
 
 mod dump;
 mod expiry;

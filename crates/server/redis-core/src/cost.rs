@@ -1,4 +1,8 @@
-//! Estimates of the work of commands, in about nanoseconds, and the limits of a reply.
+//! Estimates of the *work* of Redis commands: their CPU time, in about nanoseconds. The `meter`
+//! counts it against the limit of a request. This file also has the limits of a reply.
+//!
+//! A *scan* passes the *records* (fields, members or items) of a stored collection without decoding
+//! them. A *word* is the name or an argument of a command.
 
 use std::ops::RangeInclusive;
 
@@ -7,7 +11,7 @@ use crate::Reply;
 const REPLY_ELEMENTS_MAX: u64 = 1_000_000;
 const REPLY_MIB_MAX: u64 = 64;
 
-/// Writing a member is about the work of so many searches.
+/// The number of searches that take about as long as writing one member.
 pub(crate) const WRITE_SEARCHES: usize = 2;
 
 /// The work for each record of a scan that only counts them.

@@ -1,4 +1,4 @@
-//! The sums of `INCRBYFLOAT` and `HINCRBYFLOAT`.
+//! Decimal arithmetic for the Redis commands `INCRBYFLOAT` and `HINCRBYFLOAT`.
 //!
 //! Redis adds in `long double`, whose precision depends on the processor, and prints 17 decimals.
 //! These sums are exact before they are rounded to 17 decimals.
@@ -12,6 +12,7 @@ use crate::number::{parse, without_trailing_zeros};
 use crate::{Reply, cost};
 
 const DECIMALS_PRINTED: usize = 17;
+/// The digits of a `Decimal` after its point. Those beyond the printed ones decide the rounding.
 const DECIMALS_KEPT: usize = 2 * DECIMALS_PRINTED;
 /// The powers of ten that a `long double` reaches.
 const EXPONENTS: std::ops::RangeInclusive<i64> = -4950..=4931;
@@ -58,13 +59,14 @@ impl Decimal {
         self.is_infinite
     }
 
-    /// The work of adding it.
+    /// Estimates the time of adding it, in nanoseconds.
     pub(crate) fn work(&self) -> u64 {
         cost::of_visits(self.digits.len()) / 2
     }
 
     /// Returns the text of the sum, without an exponent.
     pub(crate) fn add(&self, other: &Self) -> Result<Bytes, Reply> {
+        // A negative sum is computed again with the signs reversed, which gives its magnitude.
         let (sign, digits) = match self.sum_digits(other, 1) {
             Some(digits) => ("", digits),
             None => ("-", self.sum_digits(other, -1).unwrap_or_default()),

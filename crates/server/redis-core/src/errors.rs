@@ -1,4 +1,5 @@
-//! The errors that several commands have in common.
+//! The error replies that several Redis commands have in common. Those that Redis has too keep its
+//! wording.
 
 use bytes::Bytes;
 
@@ -30,6 +31,8 @@ pub(crate) fn wrong_arity(command: &[u8]) -> Reply {
     Reply::wrong_arity(&lower_case(command))
 }
 
+/// Returns the error for a command that must be atomic, in a last-writer-wins keyspace. `form`
+/// names the arguments that make it so.
 pub(crate) fn no_agreement(command: &[u8], form: &str) -> Reply {
     let command = lower_case(command);
     Reply::error(format!(
@@ -46,6 +49,7 @@ pub(crate) fn too_large(kind: Kind, size: usize, limit: usize) -> Reply {
     ))
 }
 
+/// Returns the error for a stored value that is not the collection which its media type says.
 pub(crate) fn undecodable(kind: Kind) -> Reply {
     let kind = kind.name();
     Reply::error(format!(
@@ -64,6 +68,7 @@ impl Reply {
     pub fn unknown_command(words: &[Bytes]) -> Self {
         const QUOTED_MAX: usize = 128;
         let quote = |word: &[u8], room: usize| {
+            // Redis prints the word as a C string, which ends at a zero byte.
             let shown = word.iter().take(room).take_while(|byte| **byte != 0);
             [b"'", &word[..shown.count()], b"'"].concat()
         };

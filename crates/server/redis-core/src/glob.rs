@@ -1,4 +1,5 @@
-//! The patterns of `KEYS` and `MATCH`.
+//! Matches the glob patterns of the Redis command `KEYS` and of the option `MATCH`, with a limit on
+//! the work.
 
 /// Returns whether a text matches a pattern of Redis, with `*`, `?`, `[a-z]`, `[^a]` and `\`.
 ///
@@ -64,6 +65,7 @@ fn match_byte(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     }
 }
 
+/// Returns whether a byte is in the class that follows a `[`, and the pattern after the class.
 fn match_class(mut class: &[u8], byte: u8) -> (bool, &[u8]) {
     let mut is_match = false;
     loop {

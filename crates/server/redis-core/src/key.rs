@@ -1,7 +1,10 @@
-//! The state of one key while commands run on it.
+//! The state of one key while Redis commands run on it.
 //!
 //! This crate does no I/O. A store passes in the stored [`Entry`], runs commands on the [`Key`],
 //! and then applies the resulting [`Change`].
+//!
+//! The *end* of a key is its expiry time. *Work* is estimated CPU time in nanoseconds, which is
+//! *charged* to the `meter` and limited by its *allowance*.
 
 mod collections;
 mod partial_reads;
@@ -104,7 +107,7 @@ pub enum Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Expiry {
-    /// When the one does that was found.
+    /// When the stored value does.
     Keep,
     /// No command has said when.
     Unstated,
@@ -131,7 +134,9 @@ pub struct Key {
     value: Value,
     /// How often reads have scanned a collection instead of decoding it.
     scans: u8,
+    /// The decoded form of a large collection, which the store keeps between requests.
     shared: Option<Arc<SharedCollection>>,
+    /// The expiry of the stored value.
     found_expires_ms: Option<u64>,
     expiry: Expiry,
     changed: Changed,
@@ -394,6 +399,7 @@ impl Key {
         match expiry {
             Expiry::Keep => {}
             _ if self.has_passed(expiry) => self.delete(),
+            // The key has no expiry already, so nothing needs to be written.
             Expiry::Never if self.expiry == Expiry::Keep && self.found_expires_ms.is_none() => {}
             _ => {
                 self.expiry = expiry;

@@ -1,4 +1,5 @@
-//! Counts the work and memory of a program against its limits, the [`Allowance`].
+//! Counts the work and memory of a *program*, the Redis commands for one key, against its limits,
+//! the [`Allowance`].
 //!
 //! Work is an estimate of CPU time, and is *charged* before it is done. Memory is *held* from
 //! before its allocation until it is released. The *risk* is work that may have gone uncounted: it
@@ -9,7 +10,7 @@ use std::time::Duration;
 use crate::backstop::Backstop;
 use crate::{Allowance, Exceeded, Reply};
 
-/// Counted work takes at most about so many times its estimate.
+/// The greatest factor by which counted work may take longer than its estimate.
 const ESTIMATE_ERROR: u64 = 16;
 
 /// What the commands on a key have taken. Once a limit is exceeded, every later call fails.
@@ -65,6 +66,7 @@ impl Meter {
         self.check()?;
 
         let outcome = self.require_work(work);
+        // A charge that fails uses up the rest of the allowance, and no more.
         self.work += work.min(self.work_left());
         outcome
     }

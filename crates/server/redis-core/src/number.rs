@@ -1,4 +1,5 @@
-//! Numbers as Redis reads and writes them.
+//! Parses and prints numbers as Redis does, with its errors, and resolves its negative indexes. A
+//! *word* is an argument of a command.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -15,6 +16,7 @@ pub fn integer(word: &[u8]) -> Result<i64, Reply> {
 
 /// Returns the number that [`integer`] accepts.
 pub(crate) fn whole(word: &[u8]) -> Option<i64> {
+    // At most 19 digits always fit into a `u64`, so the fold below cannot overflow.
     let digits = match word {
         [b'0'] | [b'1'..=b'9', ..] if word.len() <= 19 => word,
         [b'-', b'1'..=b'9', ..] if word.len() <= 20 => &word[1..],
@@ -61,6 +63,7 @@ pub(crate) fn pop_count(words: &[bytes::Bytes]) -> Result<Option<usize>, Reply> 
     }
 }
 
+/// Returns the absolute value, or `usize::MAX` if that does not fit.
 pub(crate) fn magnitude(number: i64) -> usize {
     usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
 }
@@ -113,6 +116,7 @@ pub(crate) fn significant(number: f64, digits: u8) -> String {
         return number.to_string();
     }
     let scientific = format!("{number:.*e}", last as usize);
+    // Only infinity and NaN have no exponent.
     let Some((mantissa, exponent)) = scientific.split_once('e') else {
         return scientific.to_ascii_lowercase();
     };

@@ -1,4 +1,5 @@
-//! Matches keywords among the arguments of a command, in upper or lower case.
+//! Matches keywords, such as `NX`, among the *words* of a Redis command (its name and arguments),
+//! in upper or lower case.
 
 use std::ops::Deref;
 

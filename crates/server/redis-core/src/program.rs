@@ -25,7 +25,7 @@ pub struct Program {
     pub commands: Vec<Command>,
     /// The protocol of the replies.
     pub protocol: Protocol,
-    /// They run only if the key has not changed since this stamp.
+    /// If set, the commands run only if the key has not changed since this stamp.
     pub watched: Option<Stamp>,
     /// Whether the commands only travel together: after a refusal, their sender tries each alone.
     /// If they only read, the answer has the stamp of their key.
@@ -39,16 +39,16 @@ pub struct Stamp {
     /// Tells the keyspace from earlier ones of its name.
     #[prost(uint64, tag = "1")]
     pub incarnation: u64,
-    /// That of the last write or delete; 0 if the store knows none.
+    /// The version of the last write or delete; 0 if the store knows none.
     #[prost(uint64, tag = "2")]
     pub version: u64,
     /// Whether the key has a value.
     #[prost(bool, tag = "3")]
     pub exists: bool,
-    /// The time, in milliseconds since the Unix epoch.
+    /// When the stamp was taken, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "4")]
     pub at_ms: u64,
-    /// For so many milliseconds the store remembers a delete.
+    /// How long the store remembers a delete, in milliseconds.
     #[prost(uint64, tag = "5")]
     pub memory_ms: u64,
 }
@@ -63,7 +63,8 @@ pub struct Answer {
     /// Whether the watched key has changed, so that no command has run.
     #[prost(bool, tag = "2")]
     pub is_aborted: bool,
-    /// For a program without commands and the reads of a pipeline, if the store has versions.
+    /// The stamp of the key, for a program without commands and for the reads of a pipeline, if the
+    /// store has versions.
     #[prost(message, optional, tag = "3")]
     pub stamp: Option<Stamp>,
     /// For a program without commands: whether its keyspace accepts that a transaction over several
@@ -76,6 +77,7 @@ pub struct Answer {
     pub is_new_key: bool,
 }
 
+/// A `Program` as a protobuf message.
 #[derive(Message)]
 struct Encoded {
     /// Required, so that no program is empty.
@@ -217,6 +219,7 @@ impl Program {
         Ok((answer?, key.finish()))
     }
 
+    /// Runs the commands unless the watched key has changed, and encodes their replies.
     fn answer(&self, key: &mut Key, stamp: Option<Stamp>) -> Result<Answer, Exceeded> {
         let is_kept = |then: &Stamp| stamp.is_some_and(|now| now.continues(then));
         let mut answer = Answer {

@@ -1,4 +1,5 @@
-//! Replies, and their bytes in both versions of the protocol.
+//! The replies to Redis commands, and their encoding in RESP2 and RESP3, the two versions of the
+//! Redis protocol.
 
 mod decode;
 
@@ -93,6 +94,7 @@ impl Reply {
             Self::Integer(number) => head(b':', number, out),
             Self::BigNumber(digits) if is_3 => line(b'(', digits, out),
             Self::Verbatim(format, text) if is_3 => {
+                // The length includes the three bytes of the format, and the colon.
                 head(b'=', text.len() + 4, out);
                 for part in [format, &b":"[..], text, b"\r\n"] {
                     out.extend_from_slice(part);
@@ -133,6 +135,7 @@ impl Reply {
     }
 }
 
+/// Appends a line with the byte of a type, and a number or length.
 fn head(kind: u8, number: impl std::fmt::Display, out: &mut Vec<u8>) {
     out.push(kind);
     // Writing to a vector cannot fail.

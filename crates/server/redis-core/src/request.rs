@@ -1,4 +1,6 @@
-//! Cuts the bytes of a connection into requests.
+//! Parses the bytes of a Redis connection into requests, incrementally. A request is a list of
+//! *words*, the name of a command and its arguments. It arrives as a RESP array of bulk strings, or
+//! *inline*: as one line of text.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -36,7 +38,7 @@ pub struct Parser {
     is_skipping: bool,
     /// The reply to the present request, if the caller has refused it.
     refusal: Option<Reply>,
-    /// So many bytes of the input have no line end.
+    /// The length of the input that was already searched for a line end.
     searched: usize,
 }
 
@@ -85,6 +87,7 @@ impl Parser {
             if is_array {
                 let count = number(&line[1..]).filter(|count| *count <= WORDS_MAX);
                 self.words_left = count.ok_or("invalid multibulk length")?.max(0) as usize;
+                // The count is only a claim of the client, so little is allocated ahead.
                 self.words.reserve(self.words_left.min(16));
             } else {
                 let words = inline(&line).ok_or("unbalanced quotes in request")?;
@@ -135,6 +138,7 @@ impl Parser {
                 let length = length.ok_or("invalid bulk length")? as usize;
                 self.bytes = self.bytes.saturating_add(length + BESIDE_BYTES);
                 self.is_skipping |= self.bytes > max;
+                // The word is followed by `\r\n`.
                 *self.word_left.insert(length + 2)
             }
         };

@@ -1,4 +1,7 @@
-//! The value of a key, and the types of values.
+//! The value of a Redis key in memory: a string, or a *collection* (hash, set, sorted set or list).
+//!
+//! A store keeps a value as bytes, the *body*, with a media type that tells its kind. A *record* is
+//! one field, member or item in the body. *Work* is estimated CPU time in nanoseconds.
 
 pub(crate) mod element;
 mod hash;
@@ -93,7 +96,8 @@ pub(crate) trait Collection: Any + Debug + Send + Sync {
         cost::of_visits(extent.edits) + extent.len as u64
     }
 
-    /// Returns whether it is so near to its stored body that decoding it anew would gain little.
+    /// Returns whether the collection differs so little from the body it was decoded from that
+    /// decoding it anew would gain little.
     fn is_fresh(&self) -> bool {
         const EDITS_MAX: usize = 1_024;
 

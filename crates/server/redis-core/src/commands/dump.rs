@@ -1,4 +1,8 @@
-//! `DUMP` and `RESTORE`, with the payload that the README describes.
+//! The Redis commands `DUMP` and `RESTORE`. Their payload is not that of Redis: it has `MAGIC`, the
+//! media type with its length, the stored value, and a checksum of all that.
+//!
+//! `words` has the name of a command, then its arguments. `anywhere` lets a command run in a
+//! last-writer-wins keyspace, which has no *agreement*: nothing makes a command atomic there.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -97,6 +101,7 @@ fn restore(key: &mut Key, words: &[Bytes]) -> Outcome {
         0 => Expiry::Unstated,
         _ => scale.expiry(key, &words[0], ttl)?,
     };
+    // A value that has expired already deletes the key, and so needs no write if there is none.
     if key.exists() || !key.has_passed(expiry) {
         key.replace(body, media_type, expiry)?;
     }

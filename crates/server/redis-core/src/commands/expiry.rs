@@ -1,4 +1,8 @@
-//! Commands that set and tell when a key ends.
+//! The Redis commands that set and tell when a key expires, which is its *end*: `EXPIRE`, `TTL`,
+//! `PERSIST` and their variants.
+//!
+//! `words` has the name of a command, then its arguments. `anywhere` lets a command run in a
+//! last-writer-wins keyspace, which has no *agreement*: nothing makes a command atomic there.
 
 use bytes::Bytes;
 
@@ -26,6 +30,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     Keys.write("persist", 2, persist).anywhere(),
 ];
 
+/// The scales are named after the options of `SET`: `P` means milliseconds, and `AT` a Unix time.
 pub(super) const EX: Scale = Scale::new(1000, true);
 pub(super) const PX: Scale = Scale::new(1, true);
 pub(super) const EXAT: Scale = Scale::new(1000, false);
@@ -112,6 +117,7 @@ fn expire(key: &mut Key, words: &[Bytes], scale: Scale) -> Outcome {
 
     let number = integer(&words[2])?;
     let expiry = scale.expiry(key, &words[0], number)?;
+    // For `GT` and `LT`, a key without an expiry counts as one that expires last.
     let is_refused = match key.expires_ms() {
         None => xx || gt,
         Some(old_ms) => {
@@ -135,6 +141,7 @@ fn ttl(key: &Key, scale: Scale) -> Outcome {
     };
     let ms = end_ms.saturating_sub(scale.origin_ms(key));
     let unit_ms = u64::from(scale.unit_ms);
+    // Rounded to the nearest unit.
     Ok(Reply::count(ms.saturating_add(unit_ms / 2) / unit_ms))
 }
 

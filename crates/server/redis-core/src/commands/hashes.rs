@@ -1,4 +1,7 @@
-//! Commands on hashes.
+//! The Redis commands on hashes. `words` has the name of a command, then its arguments.
+//!
+//! `key.search` returns the hash, and counts the work of that many look-ups against the limit of
+//! the request. `key.change` returns it for a write, if the new size fits the limit of values.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -76,6 +79,7 @@ fn value_len(hash: &Hash, field: &Bytes) -> Reply {
 /// Sets fields, and replies with the number of new ones.
 fn put(key: &mut Key, pairs: &[[Bytes; 2]]) -> Outcome {
     let hash = key.search::<Hash>(WRITE_SEARCHES * pairs.len())?;
+    // The new size is checked before any change. Of a repeated field, only the last value counts.
     let last_values: BTreeMap<_, _> = pairs.iter().map(|[field, value]| (field, value)).collect();
     let mut new_fields = 0;
     let mut added = 0;

@@ -1,4 +1,8 @@
-//! Commands on keys of any type. Where one names several keys, they are all the same.
+//! The Redis commands on keys of any type. `words` has the name of a command, then its arguments,
+//! and `anywhere` lets it run in a last-writer-wins keyspace too.
+//!
+//! A command runs on one key, so where it names several, they are all the same. The front end
+//! splits commands with different keys before they get here.
 
 use bytes::Bytes;
 
@@ -32,6 +36,7 @@ fn del(key: &mut Key, _: &[Bytes]) -> Outcome {
 }
 
 fn exists(key: &mut Key, words: &[Bytes]) -> Outcome {
+    // A key counts as often as it is named.
     Ok(Reply::count(usize::from(key.exists()) * (words.len() - 1)))
 }
 
@@ -39,10 +44,12 @@ fn kind(key: &mut Key, _: &[Bytes]) -> Outcome {
     Ok(Reply::status(key.kind().map_or("none", Kind::name)))
 }
 
+/// Renames a key to itself, which changes nothing.
 fn rename(key: &Key, reply: Reply) -> Outcome {
     key.exists().then_some(reply).ok_or(errors::NO_SUCH_KEY)
 }
 
+/// Copies a key to itself, which Redis refuses once it has checked the options.
 fn copy(key: &mut Key, words: &[Bytes]) -> Outcome {
     let mut options = Options::new(&words[3..]);
     while let Some(option) = options.next() {

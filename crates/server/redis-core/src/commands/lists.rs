@@ -1,4 +1,8 @@
-//! Commands on lists. Where one names several keys, they are all the same.
+//! The Redis commands on lists. `words` has the name of a command, then its arguments. A command
+//! runs on one key, so where it names several, they are all the same.
+//!
+//! The key's `meter` limits a request: work is *charged* to it in estimated nanoseconds, and the
+//! `expect_` methods fail early if a reply would not fit.
 
 use std::ops::Range;
 
@@ -57,6 +61,7 @@ fn pushx(key: &mut Key, words: &[Bytes], is_right: bool) -> Outcome {
     push(key, words, is_right)
 }
 
+/// Pops up to `count` items from one end.
 fn take(key: &mut Key, is_right: bool, count: usize) -> Result<Vec<Reply>, Reply> {
     let count = key.expect_elements::<List>(count, 1)?;
     key.shrink(|list: &mut List| {
@@ -84,6 +89,7 @@ fn lmove(key: &mut Key, words: &[Bytes]) -> Outcome {
     )
 }
 
+/// Moves an item from one end of the list to the same or the other end.
 fn rotate(key: &mut Key, is_from_right: bool, is_to_right: bool) -> Outcome {
     if !key.exists() {
         return Ok(Reply::Null);
@@ -212,6 +218,8 @@ fn lrem(key: &mut Key, words: &[Bytes]) -> Outcome {
     let Some(nearest) = find(key, item, count < 0, usize::MAX, 0..1)?.pop() else {
         return Ok(Reply::Integer(0));
     };
+    // The removal visits only the positions from the first match to the last one that `count`
+    // allows.
     let farthest = match magnitude(count) {
         1 => Some(nearest),
         0 => None,

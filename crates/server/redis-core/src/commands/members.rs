@@ -1,4 +1,8 @@
-//! What hashes, sets and sorted sets have in common: scans and random members.
+//! The Redis commands that hashes, sets and sorted sets have in common: scans and random members.
+//!
+//! A *member* here is also a field of a hash, and its *rank* is its position in the collection.
+//! `words` has the name of a command, then its arguments. Work is *charged* to the key's `meter` in
+//! estimated nanoseconds, and fails beyond the *allowance* of the request.
 
 use std::ops::Range;
 
@@ -80,6 +84,7 @@ pub(super) fn scan<T: Members>(key: &mut Key, words: &[Bytes]) -> Outcome {
         page.extend(T::WITH_VALUES.and(Some(value)));
     }
 
+    // A scan returns scores as strings, also in RESP3.
     for reply in &mut page {
         if let Reply::Double(score) = *reply {
             key.meter.charge(cost::of_printing(score))?;
@@ -130,6 +135,7 @@ fn matching<T: Members>(key: &mut Key, pattern: &[u8]) -> Result<Vec<usize>, Rep
     })
 }
 
+/// Returns the members with these ranks. Consecutive ranks are read as one range.
 fn at_ranks(collection: &impl Members, ranks: &[usize]) -> impl Iterator<Item = (Reply, Reply)> {
     let runs = ranks.chunk_by(|rank, next| rank + 1 == *next);
     runs.flat_map(|run| collection.entries(run[0]..run[0] + run.len()))
@@ -154,6 +160,7 @@ pub(super) fn random<T: Members>(key: &mut Key, words: &[Bytes]) -> Outcome {
     }
 
     let len = key.read::<T>()?.len();
+    // A negative count allows the same member to be picked again.
     let may_retry = count < 0 && len > 0;
     let count = magnitude(count).min(if may_retry { usize::MAX } else { len });
     ReplySize::of_elements(count as u64)

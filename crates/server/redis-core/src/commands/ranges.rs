@@ -1,4 +1,6 @@
-//! Commands on ranges of sorted sets. Each finds the ranks of its range first.
+//! The Redis commands on ranges of sorted sets, such as `ZRANGE` and `ZCOUNT`. Each first turns its
+//! range into *ranks*, the positions of members from the lowest score on. `words` has the name of a
+//! command, then its arguments.
 
 use std::ops::Range;
 
@@ -57,6 +59,7 @@ enum Cut<'a> {
 }
 
 impl<'a> Cut<'a> {
+    /// Parses one end of a range. A leading `(` excludes the members that are equal to it.
     fn parse(word: &'a [u8], by: By, is_max: bool) -> Result<Self, Reply> {
         // An empty number is 0 to the parser of Redis.
         let score = |text: &[u8], is_after| {
@@ -82,6 +85,7 @@ impl<'a> Cut<'a> {
         }
     }
 
+    /// Returns whether the cut lies above this member.
     fn is_above(&self, score: f64, member: &[u8]) -> bool {
         match *self {
             Self::Start => false,

@@ -1,4 +1,8 @@
-//! `SET` and its kin: commands that replace a string or its expiry as a whole.
+//! The Redis command `SET` and its variants, which replace a string or its expiry as a whole.
+//!
+//! `words` has the name of a command, then its arguments. A command runs on one key, so the keys of
+//! an `MSET` are all the same here. `anywhere` lets a command run in a last-writer-wins keyspace,
+//! which has no *agreement*: nothing makes a command atomic there.
 
 use bytes::Bytes;
 
@@ -38,6 +42,7 @@ struct Settings<'a> {
     must_exist: Option<bool>,
     returns_old: bool,
     ttl: Option<Ttl>,
+    /// The word after `EX`, `PX`, `EXAT` or `PXAT`.
     time: &'a [u8],
 }
 
@@ -121,6 +126,7 @@ fn setex(key: &mut Key, words: &[Bytes], scale: Scale) -> Outcome {
 }
 
 fn mset(key: &mut Key, words: &[Bytes]) -> Outcome {
+    // All pairs name the same key, so the last value holds.
     if let Some([_, value]) = pairs(words, 1)?.last() {
         key.replace(value.clone(), None, Expiry::Unstated)?;
     }

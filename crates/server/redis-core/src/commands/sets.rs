@@ -1,4 +1,8 @@
-//! Commands on sets. Where one names several keys, they are all the same.
+//! The Redis commands on sets. `words` has the name of a command, then its arguments.
+//!
+//! A command runs on one key, so where it names several, they are all the same. That makes `SINTER`
+//! and `SUNION` equal to `SMEMBERS`, and `SMOVE` to `SISMEMBER`. `key.search` returns the set, and
+//! counts the work of that many look-ups against the limit of the request.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -51,6 +55,7 @@ fn sadd(key: &mut Key, words: &[Bytes]) -> Outcome {
         .filter(|member| !set.contains(member))
         .collect();
     if !new.is_empty() {
+        // Each insertion searches once more.
         key.search::<Set>(new.len())?;
         let set = key.change::<Set>(new.iter().copied().map(element::size).sum(), 0)?;
         new.iter().for_each(|member| set.insert(member));
@@ -101,6 +106,7 @@ fn smembers(key: &mut Key, _: &[Bytes]) -> Outcome {
 fn sdiff(key: &mut Key, words: &[Bytes]) -> Outcome {
     match words {
         [_, _] => smembers(key, words),
+        // A set without itself is empty. The read only checks the type.
         _ => key.read::<Set>().and(Ok(Reply::Set(Vec::new()))),
     }
 }

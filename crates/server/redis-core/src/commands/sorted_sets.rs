@@ -1,4 +1,8 @@
-//! Commands on the members of sorted sets.
+//! The Redis commands on single members of sorted sets; those on ranges are in `ranges`. `words`
+//! has the name of a command, then its arguments.
+//!
+//! `key.search` returns the set, and counts the work of that many look-ups against the limit of the
+//! request. `key.change` returns it for a write, if the new size fits the limit of values.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -111,11 +115,13 @@ fn zadd(key: &mut Key, words: &[Bytes], incr: bool) -> Outcome {
     let scored: Vec<_> = scored.collect::<Result<_, Reply>>()?;
 
     let set = key.search::<SortedSet>(WRITE_SEARCHES * pairs.len())?;
+    // The changes are collected first, so that a command that fails changes nothing.
     let mut changes = BTreeMap::new();
     let mut count = 0;
     let mut added_bytes = 0;
     let mut last_score = None;
     for (given, member) in scored {
+        // A member may be named twice, and then has the score from its earlier pair.
         let old = changes.get(member).copied().or_else(|| set.score(member));
         last_score = flags.new_score(old, given)?;
         if let Some(new) = last_score.filter(|new| Some(*new) != old) {

@@ -1,4 +1,5 @@
-//! Commands that read a string, change a part of it, or count in it.
+//! The Redis commands that read a string, change a part of it, or count in it. `words` has the name
+//! of a command, then its arguments, and `anywhere` lets it run in a last-writer-wins keyspace too.
 
 use bytes::{Bytes, BytesMut};
 
@@ -37,6 +38,8 @@ fn len(key: &Key) -> Result<usize, Reply> {
 
 fn mget(key: &mut Key, words: &[Bytes]) -> Outcome {
     key.expect_replies(words.len())?;
+    // All named keys are this one. For a key of another type, `MGET` returns null instead of an
+    // error.
     let value = Reply::optional(key.string().unwrap_or(None));
     Ok(Reply::Array(vec![value; words.len() - 1]))
 }

@@ -1,4 +1,9 @@
-//! The access of commands to a collection. A key that does not exist has an empty one.
+//! Gives commands the *collection* of a key: its hash, set, sorted set or list. A key that does not
+//! exist has an empty one.
+//!
+//! The stored bytes, the *body*, are decoded on first use, unless the store has passed in a
+//! *shared* collection that is decoded already. The work of each step is *charged* to the key's
+//! `meter`, in estimated nanoseconds.
 
 use std::any::Any;
 
@@ -45,6 +50,7 @@ impl Key {
         freed: usize,
     ) -> Result<&mut T, Reply> {
         let size = self.read::<T>()?.size();
+        // Only growth is checked, so a value above the limit can still shrink.
         if added > freed {
             self.require_room(T::KIND, size.saturating_add(added - freed))?;
         }
@@ -106,6 +112,7 @@ impl Key {
 
     /// Returns the collection, which it decodes on first use.
     fn open<T: Decode>(&mut self) -> Result<&mut T, Reply> {
+        // Other requests read the shared collection, so a change works on a clone.
         if self.open_shared::<T>()? {
             let collection = self.read::<T>()?.clone();
             self.meter.charge(collection.passing_work())?;

@@ -1,8 +1,11 @@
-//! Reads that need only a part of a collection.
+//! Reads that need only a part of a collection (a hash, set, sorted set or list), such as `HGET`.
 //!
 //! Such a read scans the stored body, and decodes only the records that it asks for. A key that is
 //! read again and again decodes all of them once, and then uses their index. Both ways give the
 //! same answer for a valid body, and the allowance has no say in which is taken.
+//!
+//! The *body* is the stored value, and a *record* one field, member or item in it. The *allowance*
+//! is the limit of work to which each scan is charged.
 
 use std::ops::Range;
 

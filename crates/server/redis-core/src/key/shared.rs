@@ -1,5 +1,8 @@
 //! Caches the decoded index of a large collection, so that many programs can read it without
 //! decoding its stored bytes, the *body*. The index outlasts their writes.
+//!
+//! A *program* is the Redis commands of one request for one key. A *scan* looks something up by
+//! passing over the body, without an index.
 
 use std::any::Any;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -25,7 +28,7 @@ pub struct SharedCollection {
     kind: Kind,
     scans: AtomicU32,
     decoded: OnceLock<Arc<dyn Collection>>,
-    /// What the last write has made of it. The store may or may not come to have that.
+    /// The result of the last write to this body. The store may or may not have committed it.
     written: Mutex<Option<Written>>,
 }
 

@@ -1,10 +1,12 @@
-//! Replies from their bytes.
+//! Parses a reply of the Redis protocol (RESP), the reverse of `Reply::encode`. The front end needs
+//! that to combine the replies for several keys.
 
 use bytes::Bytes;
 
 use crate::number::parse;
 use crate::{Reply, integer};
 
+/// Greatest depth of nested replies. It bounds the recursion.
 const NESTING_MAX: usize = 128;
 
 impl Reply {

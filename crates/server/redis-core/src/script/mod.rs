@@ -1,4 +1,7 @@
-//! Scripts in Lua 5.1.
+//! The entry to Redis scripts in Lua 5.1: `EVAL`, and the check of a script before it is cached.
+//! The interpreter is in `lua`, and needs the feature `scripts`.
+//!
+//! An *allowance* limits the work and memory of the commands on a key.
 
 #[cfg(feature = "scripts")]
 mod lua;

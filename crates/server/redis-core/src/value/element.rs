@@ -1,4 +1,5 @@
-//! A string within an encoded value: its length as a varint, then its bytes.
+//! Encodes an *element*: one string within the stored value (the *body*) of a Redis collection. It
+//! is its length as a varint, then its bytes.
 
 /// Returns the bytes that an element takes in an encoding.
 pub(crate) fn size(element: impl AsRef<[u8]>) -> usize {
@@ -16,6 +17,7 @@ pub(crate) fn put(element: &[u8], out: &mut Vec<u8>) {
 #[inline]
 pub(crate) fn take<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = match body.first()? {
+        // A length below 128 is a varint of one byte.
         ..0x80 => usize::from(*body.split_off_first()?),
         _ => {
             // The call gets a copy, so that the slice of a scan can stay in registers.

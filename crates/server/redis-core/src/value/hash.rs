@@ -1,4 +1,8 @@
-//! A hash.
+//! A decoded Redis hash.
+//!
+//! Each field with its value is a *record*, which lies in the stored bytes or, if a command has
+//! added it, in a numbered *slot* (see `records`). The *rank* of a field is its position in the
+//! hash.
 
 use std::ops::Range;
 
@@ -26,6 +30,7 @@ impl Hash {
     }
 
     pub(crate) fn insert(&mut self, field: &[u8], value: &[u8]) {
+        // A field that exists keeps its position, and a new one goes last.
         let (rank, place) = self.take(field).unwrap_or_else(|| {
             let last = self.order.get(self.len().saturating_sub(1));
             (self.len(), last.map_or(0, |id| self.place(id) + 1))

@@ -1,4 +1,7 @@
-//! A list.
+//! A decoded Redis list.
+//!
+//! Each item is a *record* without a head and with one string, its *name*. The list orders only the
+//! ids of the records, whose bytes stay where they are (see `records`).
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -67,6 +70,7 @@ impl List {
 
     /// Removes the items at these positions that `is_removed` chooses.
     pub(crate) fn remove(&mut self, positions: Range<usize>, is_removed: impl Fn(&[u8]) -> bool) {
+        // The kept items move to the front of the range, so that one `drain` closes the gap.
         let mut kept_end = positions.start;
         for position in positions.clone() {
             let id = self.order[position];

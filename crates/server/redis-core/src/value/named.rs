@@ -1,4 +1,6 @@
-//! Records with distinct names, and the index that finds them.
+//! Finds the *records* of a Redis hash or sorted set by their name, which is the field or the
+//! member. A record has `HEAD` bytes and then `ELEMENTS` strings, of which the first is its name
+//! (see `records`).
 
 use std::ops::Deref;
 
@@ -25,6 +27,7 @@ impl<const HEAD: usize, const ELEMENTS: usize> Named<HEAD, ELEMENTS> {
 
         for colliding in index.chunk_by_mut(|a, b| a.0 == b.0) {
             colliding.sort_unstable_by_key(|&(_, id)| records.name(id));
+            // The order is strict, so this fails only if two names are equal.
             if !colliding.is_sorted_by(|a, b| records.name(a.1) < records.name(b.1)) {
                 return None;
             }
@@ -57,6 +60,7 @@ impl<const HEAD: usize, const ELEMENTS: usize> Named<HEAD, ELEMENTS> {
         self.records.note_order(ids);
     }
 
+    /// Returns the position that a name has in the index, or would get.
     fn rank(&self, name: &[u8]) -> usize {
         let sought = hash(name);
         self.index

@@ -1,4 +1,5 @@
-//! The fields, members or items of a collection, as they are encoded.
+//! Holds the fields, members or items of a Redis collection as they are encoded, so that a change
+//! of a few needs no copy of the others.
 //!
 //! A *record* is one of them, and the *body* is the stored value that has them all. Records that
 //! commands add are kept apart, in numbered *slots*. A collection keeps only the [`Id`]s of its
@@ -31,7 +32,9 @@ impl Record<'_> {
 
 /// How large a collection is.
 pub(crate) struct Extent {
+    /// The number of records.
     pub(super) len: usize,
+    /// The bytes of the encoding.
     pub(super) size: usize,
     /// The number of added elements for which it has memory.
     #[cfg_attr(not(feature = "scripts"), expect(dead_code))]
@@ -174,6 +177,8 @@ impl<const HEAD: usize, const ELEMENTS: usize> Records<HEAD, ELEMENTS> {
         let mut removed = self.removed.clone();
         removed.sort_unstable();
 
+        // Stored records that are still in their order are copied as one run, up to the next
+        // removed one. An added or shuffled record is a run by itself.
         let run_from = |first: Id| {
             let next_gap = removed.get(removed.partition_point(|id| *id < first));
             let limit = match self.is_shuffled || self.slot(first).is_some() {

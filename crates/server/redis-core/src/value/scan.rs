@@ -1,11 +1,14 @@
-//! One pass over the records of a stored collection.
+//! One pass over the *records* (fields, members or items) in the *body*, the stored value of a
+//! Redis collection. It picks the records to decode, and *charges* its work to the meter that
+//! limits a request, in estimated nanoseconds.
 
 use super::Decode;
 use super::records::{Id, Record};
 use crate::Exceeded;
 use crate::meter::Meter;
 
-/// Only the pass shows how many records a body has, so it is charged after every so many.
+/// Records between two charges. Only the pass shows how many a body has, so it cannot be charged
+/// ahead.
 const RECORDS_PER_CHARGE: usize = 1024;
 
 /// What a pass has found.

@@ -1,4 +1,5 @@
-//! Items in order, which are found by rank or by binary search.
+//! An ordered sequence whose items are found by *rank* (position) or by binary search. Redis
+//! hashes, sets and sorted sets keep the order of their members in it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -48,6 +49,7 @@ impl<T: Copy> Sequence<T> {
 
     /// Returns the number of items that are below something. They must come before all others.
     pub(super) fn partition_point(&self, is_below: impl Fn(T) -> bool) -> usize {
+        // The point lies in the last chunk whose first item is below it.
         let begun = self.chunks.partition_point(|chunk| is_below(chunk[0]));
         begun.checked_sub(1).map_or(0, |chunk| {
             self.start(chunk) + self.chunks[chunk].partition_point(|&item| is_below(item))

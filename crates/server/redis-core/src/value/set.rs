@@ -1,4 +1,8 @@
-//! A set.
+//! A decoded Redis set. It keeps its members sorted, and finds them by binary search; the *rank* of
+//! a member is its position.
+//!
+//! Each member is a *record* without a head and with one string, its *name*. The set orders only
+//! the ids of the records, whose bytes stay where they are (see `records`).
 
 use std::ops::Range;
 
@@ -88,6 +92,8 @@ impl Decode for Set {
 
     fn decode(body: Bytes, mut ids: Vec<Id>) -> Option<Self> {
         let mut records = Records::new(body);
+        // Any client can write a value, so its order is not trusted, nor that its members are
+        // distinct.
         ids.sort_unstable_by_key(|&id| sort_key(records.name(id)));
         records.note_order(ids.iter().copied());
 

@@ -1,4 +1,7 @@
-//! A sorted set.
+//! A decoded Redis sorted set. The *rank* of a member is its position, from the lowest score on.
+//!
+//! Each member is a *record*, with its score as the *head* and the member as its *name*. The set
+//! orders only the ids of the records, whose bytes stay where they are (see `records`).
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -119,7 +122,7 @@ impl SortedSet {
     }
 }
 
-/// The sum of -0 and 0 is 0.
+/// Turns -0 into 0, which `total_cmp` would tell apart. The sum of -0 and 0 is 0.
 fn without_negative_zero(score: f64) -> f64 {
     score + 0.0
 }

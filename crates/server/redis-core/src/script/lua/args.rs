@@ -1,4 +1,7 @@
-//! The arguments of a library function, checked with the messages of Lua.
+//! The arguments of a Lua library function that is written in Rust, checked with the messages of
+//! Lua.
+//!
+//! To *charge* is to count estimated nanoseconds against the limit of the script (see `session`).
 
 use mlua::{Error, IntoLuaMulti, Lua, LuaString, MultiValue, Result, Table, Value};
 
@@ -63,6 +66,7 @@ impl Args<'_> {
             .fold(0, usize::saturating_add)
     }
 
+    /// Converts the results of the function into Lua values.
     pub(super) fn give(&self, results: impl IntoLuaMulti) -> Result<MultiValue> {
         results.into_lua_multi(self.lua)
     }
@@ -85,6 +89,8 @@ impl Args<'_> {
                 strings.try_for_each(|string| session::charge(lua, string.as_bytes().len()))?;
                 Ok(values)
             }
+            // Called from Rust, Lua's function knows neither its name nor the line in the script,
+            // so both are filled in.
             Err(Value::String(message)) if lacks_position(&message.as_bytes()) => {
                 session::charge_copy(lua, LOSSY_COPIES * message.as_bytes().len())?;
                 let message = message.to_string_lossy();
@@ -97,17 +103,21 @@ impl Args<'_> {
         }
     }
 
+    /// Returns Lua's error for an argument of the wrong type.
     pub(super) fn expected(&self, position: usize, kind: &str) -> Error {
         let found = self.values.get(position - 1).map_or("no value", type_name);
         self.bad(position, &format!("{kind} expected, got {found}"))
     }
 
+    /// Returns Lua's error "bad argument", with the name by which the script has called the
+    /// function.
     pub(super) fn bad(&self, position: usize, why: &str) -> Error {
         let call = self.lua.inspect_stack(0, |frame| {
             let names = frame.names();
             Some((names.name?.into_owned(), names.name_what == Some("method")))
         });
         let (name, is_method) = call.flatten().unwrap_or_else(|| ("?".into(), false));
+        // In a method call, Lua does not count `self`.
         let position = position - usize::from(is_method);
         errors::raise(
             self.lua,

@@ -1,4 +1,8 @@
-//! The base functions that differ from Lua's own.
+//! The base functions of Lua, such as `pcall` and `load`, that scripts get in place of Lua's own.
+//! These versions behave as in Redis, and let no script escape its limits.
+//!
+//! To *charge* is to count estimated nanoseconds against those limits, and the *hook* is the
+//! callback that charges for Lua instructions (see `session`).
 
 use mlua::{MultiValue, Nil, Result, Table, Value};
 
@@ -6,7 +10,7 @@ use super::args::Args;
 use super::session::{self, append, charge};
 use super::{errors, library, source};
 
-/// As in Redis, the error of a command is caught as its text.
+/// Implements `pcall`. As in Redis, the error of a command is caught as its text.
 pub(super) fn pcall(mut args: Args) -> Result<MultiValue> {
     let function = args.values.pop_front().unwrap_or_default();
     let lua = args.lua;
@@ -20,8 +24,8 @@ pub(super) fn pcall(mut args: Args) -> Result<MultiValue> {
     }
 }
 
-/// The handler runs after the stack has unwound: for an error of the hook, Lua would run it with
-/// the hook turned off.
+/// Implements `xpcall`. The handler runs after the stack has unwound: for an error of the hook, Lua
+/// would run it with the hook turned off.
 pub(super) fn xpcall(args: Args) -> Result<MultiValue> {
     match errors::attempt(args.lua, args.get(1), ())? {
         Ok(values) => args.give((true, values)),
@@ -32,7 +36,8 @@ pub(super) fn xpcall(args: Args) -> Result<MultiValue> {
     }
 }
 
-/// Throws its value, of which `mlua` would keep only a text if Lua's own function raised it.
+/// Implements `error`. It throws its value, of which `mlua` would keep only a text if Lua's own
+/// function raised it.
 pub(super) fn error(args: Args) -> Result<MultiValue> {
     let lua = args.lua;
     let level = args.integer_or(2, 1)?;
@@ -55,8 +60,8 @@ pub(super) fn load_string(args: Args) -> Result<MultiValue> {
     compile(&args, &code, &code)
 }
 
-/// Reads all pieces first: the parser does not protect the name of its chunk from a reader that
-/// runs the collector.
+/// Implements `load`. It reads all pieces first: the parser does not protect the name of its chunk
+/// from a reader that runs the collector.
 pub(super) fn load(args: Args) -> Result<MultiValue> {
     let reader = args
         .get(1)
@@ -87,7 +92,8 @@ fn compile(args: &Args, code: &[u8], default_name: &[u8]) -> Result<MultiValue> 
     }
 }
 
-/// A script cannot tune the collector, which could then run in full at each allocation.
+/// Implements `collectgarbage`. A script cannot tune the collector, which could then run in full at
+/// each allocation.
 pub(super) fn collect_garbage(args: Args) -> Result<MultiValue> {
     let lua = args.lua;
     match args.get(1).as_string() {
@@ -105,8 +111,8 @@ pub(super) fn collect_garbage(args: Args) -> Result<MultiValue> {
     }
 }
 
-/// The globals of the thread stay empty, because `mlua` searches them and their tables at each
-/// error. That can take hours, and no limit interrupts it.
+/// Implements `setfenv`, except for level 0. The globals of the thread stay empty, because `mlua`
+/// searches them and their tables at each error. That can take hours, and no limit interrupts it.
 pub(super) fn set_environment(mut args: Args) -> Result<MultiValue> {
     args.table(2)?;
     if !args.get(1).is_function() {

@@ -1,10 +1,11 @@
-//! The library `bit`: operations on 32 bits.
+//! The Lua library `bit` of Redis scripts: operations on 32 bits, with signed results.
 
 use mlua::{Lua, MultiValue, Result, Value};
 
 use super::args::Args;
 use super::library::function;
 
+/// Returns the function of `bit` that has this name, or nil.
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     let unary = |apply: fn(u32) -> u32| {
         function(lua, move |args| {
@@ -44,11 +45,12 @@ pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     }
 }
 
+/// Returns the low 32 bits of an argument, rounded to a whole number.
 fn bits(args: &Args, position: usize) -> Result<u32> {
     Ok(args.number(position)?.round_ties_even() as i64 as u32)
 }
 
-/// A negative number of digits asks for upper case.
+/// Implements `bit.tohex`. A negative number of digits asks for upper case.
 fn to_hex(args: Args) -> Result<MultiValue> {
     let bits = bits(&args, 1)?;
     let digits = args.integer_or(2, 8)?;

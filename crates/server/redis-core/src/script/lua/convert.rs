@@ -1,4 +1,7 @@
-//! Conversions between replies and Lua values.
+//! Converts the replies of commands into Lua values, and the result of a script into a reply, by
+//! the rules of Redis.
+//!
+//! Each step is *charged*: its estimated nanoseconds count against the limit of the script.
 
 use bytes::Bytes;
 use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
@@ -46,6 +49,7 @@ pub(super) fn to_value(lua: &Lua, reply: Reply) -> Result<Value> {
     }
 }
 
+/// Returns a table such as `{ok = "OK"}`, whose one field names the type of a reply.
 fn tagged(lua: &Lua, tag: &str, value: impl IntoLua) -> Result<Value> {
     lua.create_table_from([(tag, value)]).map(Value::Table)
 }

@@ -1,5 +1,8 @@
-//! Errors as Lua values. `mlua` raises only errors of its own, so a value waits in the registry
-//! while such an error unwinds the stack.
+//! Raises and catches the errors of scripts, which may be any Lua value. `mlua` raises only errors
+//! of its own, so the value waits in Lua's registry while such an error unwinds the stack.
+//!
+//! A *refusal* is an error that Redis would not have had: a script that ends with one has no
+//! effect. To *charge* is to count estimated nanoseconds against the limit of the script.
 
 use mlua::{Error, Function, IntoLua, IntoLuaMulti, Lua, MultiValue, ObjectLike, Result, Value};
 
@@ -8,6 +11,7 @@ use super::session::{Session, charge, charge_copy};
 use super::{convert, library};
 use crate::{Exceeded, Reply};
 
+/// The name in the registry of the value that is being thrown.
 const THROWN: &str = "thrown";
 
 /// Returns an error that a script catches as this value.
@@ -98,6 +102,7 @@ fn is_out_of_memory(lua: &Lua, error: &Error) -> bool {
     }
 }
 
+/// Returns the error inside the wrappers that `mlua` adds for each callback.
 fn cause(error: &Error) -> &Error {
     match error {
         Error::CallbackError { cause: inner, .. } => cause(inner),

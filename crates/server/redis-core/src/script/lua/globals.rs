@@ -1,4 +1,8 @@
-//! The list of all that a script can reach.
+//! Builds the globals of a Redis script. They are its sandbox: a script can reach only what is
+//! listed here.
+//!
+//! A *native* is a function of Lua's own library. A `charged` one first counts its estimated
+//! nanoseconds against the limit of the script (see `library`).
 
 use bytes::Bytes;
 use mlua::{Lua, LuaString, Result, Table, Value};
@@ -6,6 +10,7 @@ use mlua::{Lua, LuaString, Result, Table, Value};
 use super::library::{self, Members, charged, function};
 use super::{base, bit, errors, json, math, msgpack, redis, session, strings, structs, tables};
 
+/// Replaces Lua's globals by a read-only table, with `KEYS` and `ARGV`.
 pub(super) fn install(lua: &Lua, keys: &[Bytes], arguments: &[Bytes]) -> Result<()> {
     library::prepare(lua)?;
     let known = lua.create_table_with_capacity(0, 8)?;
@@ -30,6 +35,7 @@ fn list(lua: &Lua, words: &[Bytes]) -> Result<Table> {
     Ok(list)
 }
 
+/// Creates a global on its first use. As in Redis, an unknown name is an error.
 fn member(lua: &Lua, name: &str) -> Result<Value> {
     let library = |members: Members| library::create(lua, members).map(Value::Table);
 

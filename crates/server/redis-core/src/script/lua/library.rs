@@ -1,4 +1,5 @@
-//! Read-only tables whose members are created on first use, so that a script starts sooner.
+//! Builds the libraries of Redis scripts: read-only Lua tables whose members are created on first
+//! use, so that a script starts sooner.
 //!
 //! A *native* is a function or table of Lua's own standard library. Scripts reach natives only
 //! through the libraries made here, which [`charge`] their work against the limit of the script.
@@ -50,6 +51,8 @@ pub(super) fn create_with(lua: &Lua, known: Table, members: Members) -> Result<T
         Ok(member)
     })?;
     known.set_metatable(Some(lua.create_table_from([("__index", find)])?))?;
+    // The library itself stays empty, so that each write reaches `__newindex`. Reads go on to
+    // `known`, which caches what `find` has created.
     let guard = lua.create_table_with_capacity(0, 3)?;
     let library = lua.create_table()?;
     guard.raw_set("__index", known)?;

@@ -1,4 +1,8 @@
-//! The library `math`, with random numbers that come from the seed of the key.
+//! The Lua library `math` of Redis scripts. Its random numbers come from the seed in the `Context`
+//! of the key, so that a run can be repeated.
+//!
+//! Most functions are Lua's own (*native*). A *charged* one first counts its estimated nanoseconds
+//! against the limit of the script.
 
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
@@ -7,6 +11,7 @@ use super::errors;
 use super::library::{charged, function, native};
 use super::session::Session;
 
+/// Returns the member of `math` that has this name, or nil.
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     match name {
         "random" => function(lua, random),

@@ -1,4 +1,7 @@
-//! Runs each script in an interpreter of its own, so that no state passes to the next.
+//! Runs each Redis script in a Lua interpreter of its own, so that no state passes to the next.
+//!
+//! `globals` builds the sandbox, and `session` counts *work*, in estimated nanoseconds, and memory
+//! against the limits of the script. Most other modules each implement one Lua library.
 
 mod args;
 mod base;
@@ -34,6 +37,7 @@ const START_WORK: u64 = 70_000;
 /// The work of finding shebang and digest, for each byte of a source.
 const SOURCE_BYTE_WORK: u64 = 4;
 
+/// Compiles a script without running it.
 pub(super) fn check(text: &[u8]) -> Result<Script, Reply> {
     let source = Source::parse(text)?;
     let mut key = Key::none(Context::at(0));
@@ -43,6 +47,7 @@ pub(super) fn check(text: &[u8]) -> Result<Script, Reply> {
     Ok(Script { digest })
 }
 
+/// Runs `EVAL` or `EVAL_RO`. `words` has the name of the command, then its arguments.
 pub(super) fn eval(key: &mut Key, words: &[Bytes]) -> Result<Reply, Reply> {
     let [name, text, count, rest @ ..] = words else {
         return Err(Reply::error("ERR wrong number of arguments"));
@@ -80,6 +85,7 @@ fn interpret<T>(
     let failed = |error| Reply::error(format!("ERR the interpreter failed: {error}"));
     let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
     let lua = Lua::new_with(libraries, LuaOptions::new()).map_err(failed)?;
+    // The interpreter must own the key, so an empty one holds its place until `Session::end`.
     let fallback = Key::none(*key.context());
     let result =
         Session::begin(&lua, mem::replace(key, fallback), may_write).and_then(|()| job(&lua));
@@ -102,6 +108,7 @@ fn report(lua: &Lua, error: Value) -> mlua::Result<Value> {
     Ok(Value::Table(report))
 }
 
+/// Calls the compiled script, and turns its result or its error into a reply.
 fn run(lua: &Lua, script: Function, source: &Source) -> mlua::Result<Reply> {
     // Only a handler sees the line, since it runs before the stack unwinds.
     // If it failed, Lua would call it again with that error, 200 times within each other.

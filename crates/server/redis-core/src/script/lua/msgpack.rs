@@ -1,4 +1,8 @@
-//! The library `cmsgpack`.
+//! The Lua library `cmsgpack` of Redis scripts, which converts between Lua values and MessagePack.
+//! The hexadecimal numbers are the *tags* of that format: the first byte of a value, which tells
+//! its type.
+//!
+//! Each step is *charged*: its estimated nanoseconds count against the limit of the script.
 
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
@@ -11,6 +15,7 @@ use super::session::{self, append, charge};
 const PACK_DEPTH_MAX: usize = 16;
 const UNPACK_DEPTH_MAX: usize = 128;
 
+/// Returns the function of `cmsgpack` that has this name, or nil.
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     match name {
         "pack" => function(lua, |args| {
@@ -60,6 +65,7 @@ fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()>
     Ok(())
 }
 
+/// Packs a number in the shortest form that loses nothing.
 fn pack_number(number: f64, out: &mut Vec<u8>) {
     match Some(number as i64).filter(|&whole| whole as f64 == number && whole != i64::MAX) {
         Some(whole @ -32..128) => out.push(whole as u8),
@@ -93,7 +99,9 @@ fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> Resu
         greatest = greatest.max(index.unwrap_or(i64::MAX));
         charge(lua, 60)
     })?;
+    // A table is an array if its keys are exactly 1 to `count`.
     let is_array = greatest == i64::from(count);
+    // Arrays and maps have no length of one byte, so `first_tag` is one below their tag for two.
     let (short_tag, first_tag) = if is_array { (0x90, 0xdb) } else { (0x80, 0xdd) };
     match count {
         ..16 => out.push(short_tag + count as u8),
@@ -184,6 +192,7 @@ impl<'a> Reader<'a> {
             0xcb => Value::Number(f64::from_bits(self.unsigned(3)?)),
             0xcc..=0xcf => Value::Number(self.unsigned(tag - 0xcc)? as f64),
             0xd0..=0xd3 => {
+                // Shifting up and back extends the sign.
                 let unused = 64 - (8 << (tag - 0xd0));
                 Value::Number(
                     ((self.unsigned(tag - 0xd0)? << unused).cast_signed() >> unused) as f64,

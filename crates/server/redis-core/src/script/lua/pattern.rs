@@ -1,5 +1,8 @@
 //! The patterns of Lua 5.1, matched within a budget. Lua's own matcher can take exponential time,
 //! and overflow the stack.
+//!
+//! It is a backtracking matcher, for the library `string` of Redis scripts. The *subject* is the
+//! text that is searched, and *work* is estimated CPU time in nanoseconds.
 
 use std::ops::Range;
 
@@ -22,7 +25,9 @@ type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Clone)]
 pub(super) enum Capture {
+    /// Begun at this offset, and not closed yet.
     Open(usize),
+    /// The offset that `()` captures.
     Position(usize),
     Text(Range<usize>),
 }
@@ -90,6 +95,7 @@ impl<'a> Matcher<'a> {
         loop {
             self.spend(STEP_WORK)?;
             let (next, tail) = match pattern {
+                // In Lua 5.1 a zero byte ends a pattern.
                 [] | [0, ..] => return Ok(Some(at)),
                 [b'$'] | [b'$', 0, ..] => return Ok((at == self.subject.len()).then_some(at)),
                 [b'(', b')', tail @ ..] => {
@@ -116,6 +122,8 @@ impl<'a> Matcher<'a> {
         }
     }
 
+    /// Matches `class` with `?`, `*` or `+` as often as possible, and backs off until `tail`
+    /// matches.
     fn longest(
         &mut self,
         class: &[u8],
@@ -136,6 +144,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
+    /// Matches `class` with `-`: as seldom as possible for `tail` to match.
     fn shortest(
         &mut self,
         class: &[u8],
@@ -189,6 +198,7 @@ impl<'a> Matcher<'a> {
         Ok(end)
     }
 
+    /// Matches `%b`: from `open` to the `close` that balances it.
     fn balanced(&mut self, open: u8, close: u8, at: usize) -> Result<Option<usize>> {
         if self.subject.get(at) != Some(&open) {
             return Ok(None);
@@ -208,6 +218,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
+    /// Matches `%f[set]`: a position whose byte is in the set, while the one before it is not.
     fn frontier<'p>(&mut self, pattern: &'p [u8], at: usize) -> Result<(Option<usize>, &'p [u8])> {
         if !pattern.starts_with(b"[") {
             return Err(Error::Raised("missing '[' after '%f' in pattern"));
@@ -292,6 +303,7 @@ fn is_in_set(mut set: &[u8], byte: u8) -> bool {
     }
 }
 
+/// Returns whether a byte is in a class such as `%d`. An upper-case letter means the complement.
 fn is_in_named(letter: u8, byte: u8) -> bool {
     let is_in = match letter.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),

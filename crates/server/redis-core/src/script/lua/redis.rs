@@ -1,4 +1,8 @@
-//! The library `redis`.
+//! The Lua library `redis` of scripts. By `redis.call` and `redis.pcall`, a script runs commands on
+//! its one key.
+//!
+//! Functions *charge* their work, in estimated nanoseconds, and *hold* their memory. Both count
+//! against the limits of the script (see `session`).
 
 use bytes::Bytes;
 use mlua::{Error, Lua, MultiValue, Result, Value};
@@ -15,6 +19,7 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
 const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
 
+/// Returns the member of `redis` that has this name, or nil.
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     match name {
         "call" => function(lua, |args| match call(&args)? {
@@ -39,6 +44,7 @@ pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     }
 }
 
+/// Returns a reply to the script, as a Lua value.
 fn give(args: &Args, reply: Reply) -> Result<MultiValue> {
     session::hold(args.lua, ReplySize::of(&reply).memory_bytes())?;
     args.give(convert::to_value(args.lua, reply)?)
@@ -52,6 +58,7 @@ fn refuse(args: &Args, why: &str) -> Result<MultiValue> {
     Err(throw(args.lua, Reply::error(format!("ERR {why}"))))
 }
 
+/// Turns the arguments into a command, and runs it. Its error is a reply too.
 fn call(args: &Args) -> Result<Reply> {
     session::charge_copy(args.lua, args.bytes())?;
     let numbers = args.values.iter().filter_map(as_number);
@@ -70,6 +77,7 @@ fn call(args: &Args) -> Result<Reply> {
     })
 }
 
+/// Runs a command for a script. Of those without a key, only `PING`, `ECHO` and `TIME` are served.
 fn run(lua: &Lua, words: Vec<Bytes>) -> Result<Reply> {
     let Some((name, arguments)) = words.split_first() else {
         return Ok(Reply::error(
@@ -112,7 +120,7 @@ fn line_reply(args: &Args, create: fn(Bytes) -> Reply) -> Result<MultiValue> {
     }
 }
 
-/// A text of one word gets the code `ERR`.
+/// Implements `redis.error_reply`. A text of one word gets the code `ERR`.
 fn error_reply(text: Bytes) -> Reply {
     let text = text.strip_prefix(b"-").unwrap_or(&text);
     let code: &[u8] = if text.contains(&b' ') { b"" } else { b"ERR " };

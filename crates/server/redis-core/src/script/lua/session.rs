@@ -3,6 +3,10 @@
 //! Functions *charge* their work, in estimated nanoseconds, and *hold* the memory of their buffers
 //! outside Lua. Both count against the [`Allowance`](crate::Allowance) of the program, and fail
 //! beyond it.
+//!
+//! The *hook* is the callback by which Lua's own instructions are charged. A *risk* is work that
+//! may have gone uncounted; once enough has added up, the meter reads a stopwatch. A *refusal* is
+//! an error that Redis would not have had.
 
 use std::mem;
 
@@ -35,7 +39,8 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn begin(lua: &Lua, mut key: Key, may_write: bool) -> Result<()> {
         key.refusal = None;
-        // The first and the last instructions run without the hook.
+        // The first and the last instructions run without the hook, so the greatest risk forces a
+        // reading of the stopwatch here and in `end`.
         key.meter.risk(u64::MAX);
 
         let session = Self {
@@ -48,6 +53,7 @@ impl Session {
             key,
         };
         lua.set_app_data(session);
+        // Holding nothing sets the first limit of the heap.
         hold(lua, 0)?;
         set_hook(lua, HOOK_INTERVAL)
     }
@@ -70,7 +76,7 @@ impl Session {
     }
 
     /// Takes back the writes of a script that has passed on a refusal as its error. Redis would
-    /// have run it to its end, so its author has not planned for the half.
+    /// have run it to its end, so its author has not planned for half of its writes.
     pub(super) fn undo_if_refused(&mut self, reply: &Reply) {
         if let (Reply::Error(text), Some(refusal)) = (reply, &self.key.refusal)
             && text.windows(refusal.len()).any(|part| part == refusal)
@@ -126,7 +132,7 @@ impl Session {
         Ok(())
     }
 
-    /// Never 0, which is no limit to `mlua`.
+    /// Returns the limit of Lua's heap. It is never 0, which means no limit to `mlua`.
     pub(super) fn heap_bytes_max(&self) -> usize {
         let meter = &self.key.meter;
         let by_work = (meter.allowance().work / HEAP_BYTE_WORK).min(HEAP_BYTES_MAX as u64);

@@ -1,4 +1,7 @@
-//! The text of a script: its shebang, digest and compilation.
+//! Parses and compiles the text of a Redis script. The *shebang* is an optional first line such as
+//! `#!lua flags=no-writes`, and the *digest* is the SHA-1 by which `EVALSHA` names the script.
+//!
+//! Compiling is *charged* ahead: its estimated nanoseconds count against the limit of the script.
 
 use mlua::chunk::ChunkMode;
 use mlua::{Error, Function, Lua};
@@ -48,6 +51,8 @@ impl<'a> Source<'a> {
         digest(self.text)
     }
 
+    /// Returns whether the script may write. Fails if `EVAL_RO` runs one whose shebang allows
+    /// writes.
     pub(super) fn may_write(&self, is_eval_ro: bool) -> Result<bool, Reply> {
         match self.declares_writes {
             Some(true) if is_eval_ro => Err(Reply::error(
@@ -99,7 +104,7 @@ pub(super) fn digest(bytes: &[u8]) -> String {
     sha1_smol::Sha1::from(bytes).digest().to_string()
 }
 
-/// Returns at least the number of the keywords that add a jump to a chain.
+/// Returns an upper bound of the keywords that make the compiler add a jump to a chain of jumps.
 fn jumps_max(code: &[u8]) -> usize {
     let is_keyword = |at: &usize| {
         let keywords = [&b"or"[..], b"and", b"elseif", b"break"];

@@ -1,4 +1,8 @@
-//! The library `string`.
+//! The Lua library `string` of Redis scripts. The functions that take a pattern use the matcher in
+//! `pattern`, whose work has a limit.
+//!
+//! The others are mostly Lua's own (*native*), and are *charged* first: their estimated nanoseconds
+//! count against the limit of the script.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -11,6 +15,7 @@ use super::library::{charged, function, native};
 use super::pattern::{self, Capture, Matcher};
 use super::session::{self, Session, append, charge};
 
+/// Returns the function of `string` that has this name, or nil.
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     match name {
         "find" => function(lua, find),
@@ -83,6 +88,7 @@ impl Search {
         Ok(offset.clamp(0, length) as usize)
     }
 
+    /// Returns the first match from an offset on, and charges for the search.
     fn next(&self, lua: &Lua, from: usize, syntax: Syntax) -> Result<Option<Match>> {
         let subject = self.subject.as_bytes();
         let pattern = self.pattern.as_bytes();
@@ -157,7 +163,8 @@ impl Search {
 }
 
 impl Match {
-    /// The offset at which the next search begins.
+    /// The offset at which the next search begins: one further after an empty match, so that it
+    /// ends.
     fn resume(&self) -> usize {
         self.range.end + usize::from(self.range.is_empty())
     }
@@ -195,6 +202,7 @@ fn first_match(args: Args) -> Result<MultiValue> {
     }
 }
 
+/// Implements `string.gmatch`, which returns an iterator.
 fn all_matches(args: Args) -> Result<MultiValue> {
     let Search { subject, pattern } = Search::new(&args)?;
     let from = Cell::new(0);
@@ -215,6 +223,7 @@ fn all_matches(args: Args) -> Result<MultiValue> {
     )
 }
 
+/// Implements `string.gsub`.
 fn substitute(args: Args) -> Result<MultiValue> {
     let lua = args.lua;
     let search = Search::new(&args)?;

@@ -1,4 +1,7 @@
-//! The library `struct`: numbers and strings in binary layouts.
+//! The Lua library `struct` of Redis scripts, which packs numbers and strings in binary layouts. A
+//! format such as `>I2s` has a letter for each field.
+//!
+//! Its work is *charged*: estimated nanoseconds count against the limit of the script.
 
 use mlua::{Lua, MultiValue, Result, Value};
 
@@ -7,6 +10,7 @@ use super::errors::{raise, refuse};
 use super::library::function;
 use super::session::{self, append, charge};
 
+/// Returns the function of `struct` that has this name, or nil.
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     match name {
         "pack" => function(lua, pack),
@@ -82,6 +86,8 @@ fn fields(args: &Args) -> Result<Vec<Field>> {
             b'c' => (Kind::Chars, count_or(1)),
             b's' => (Kind::ZeroTerminated, 0),
             _ => {
+                // These letters are no fields: they set the byte order and alignment of the
+                // following ones.
                 match letter {
                     b'<' | b'>' => is_big_endian = letter == b'>',
                     b'!' => alignment_max = count_or(8),
@@ -131,6 +137,7 @@ fn pack(args: Args) -> Result<MultiValue> {
         // Padding and number take at most 8 bytes each.
         session::reserve(args.lua, &mut out, 16)?;
         out.resize(field.start(out.len()), 0);
+        // Padding takes no argument.
         position += usize::from(field.kind != Kind::Padding);
 
         let bits = match field.kind {
@@ -204,12 +211,14 @@ fn unpack(args: Args) -> Result<MultiValue> {
             Kind::Float => Value::Number(f64::from_bits(bits())),
             Kind::Unsigned => Value::Number(bits() as f64),
             Kind::Signed => {
+                // Shifting up and back extends the sign.
                 let unused = 64 - 8 * size;
                 Value::Number(((bits() << unused).cast_signed() >> unused) as f64)
             }
         });
     }
 
+    // The last result is the position after the data, counted from 1.
     values.push_back(lua.pack(offset + 1)?);
     Ok(values)
 }

@@ -1,4 +1,5 @@
-//! The commands of Redis that a script cannot call here.
+//! The commands of Redis that a script cannot call here. `redis.call` chooses its error by these
+//! lists: Redis forbids the command too, or this server lacks it.
 
 /// Those that no script may call in Redis either.
 const FORBIDDEN: &str = "acl auth bgrewriteaof bgsave blmove blpop brpop brpoplpush bzpopmax \

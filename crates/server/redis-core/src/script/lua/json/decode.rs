@@ -1,4 +1,8 @@
-//! From JSON to Lua values.
+//! Implements `cjson.decode` for Redis scripts: a recursive descent parser from JSON to Lua values,
+//! with the messages of that library.
+//!
+//! It *charges* its work, in estimated nanoseconds, and *holds* the memory of its buffers. Both
+//! count against the limits of the script.
 
 use mlua::{Error, Lua, Result, Table, Value};
 
@@ -28,6 +32,7 @@ pub(super) fn decode(lua: &Lua, text: &[u8]) -> Result<Value> {
 }
 
 enum Token {
+    /// A bracket, a brace, a comma or a colon.
     Mark(u8),
     Scalar(Value),
     Invalid(&'static str),
@@ -54,6 +59,7 @@ impl Decoder<'_> {
         }
     }
 
+    /// Reads an array or an object, from after its opening mark up to `close`.
     fn table(&mut self, close: u8, depth: usize) -> Result<Table> {
         let table = self.lua.create_table()?;
         let is_array = close == b']';
@@ -78,6 +84,7 @@ impl Decoder<'_> {
         Ok(table)
     }
 
+    /// Reads the key of an object's entry, and the colon after it.
     fn name(&mut self, token: Token) -> Result<Value> {
         let Token::Scalar(name @ Value::String(_)) = token else {
             return Err(self.unexpected("object key string", &token));

@@ -1,4 +1,7 @@
-//! From Lua values to JSON.
+//! Implements `cjson.encode` for Redis scripts: from Lua values to JSON.
+//!
+//! It *charges* its work, in estimated nanoseconds, and reserves its buffer before it writes. Both
+//! count against the limits of the script.
 
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
@@ -29,6 +32,7 @@ impl Encoder<'_> {
         charge(self.lua, 200)?;
         self.reserve(0)?;
         match value {
+            // `cjson.null` is a light userdata.
             Value::Nil | Value::LightUserData(_) => self.out.extend(b"null"),
             Value::Boolean(truth) => self.out.extend(truth.to_string().bytes()),
             Value::String(text) => self.string(&text.as_bytes())?,
@@ -61,6 +65,7 @@ impl Encoder<'_> {
         for &byte in bytes {
             match byte {
                 b'"' | b'\\' | b'/' => self.out.extend([b'\\', byte]),
+                // The bytes 8 to 13 have the escapes `\b \t \n \f \r`, except 11.
                 8..=10 | 12 | 13 => self.out.extend([b'\\', b"btn fr"[usize::from(byte - 8)]]),
                 ..b' ' | 127 => {
                     charge(self.lua, 80)?;
@@ -83,6 +88,7 @@ impl Encoder<'_> {
         }
         charge(self.lua, 100)?;
         let length = self.array_length(table)?;
+        // An empty table becomes an object.
         let [open, close] = if length > 0 { *b"[]" } else { *b"{}" };
         self.out.push(open);
         if length > 0 {
@@ -127,6 +133,7 @@ impl Encoder<'_> {
             length = length.max(index);
             count += 1;
         }
+        // The limits of `cjson`: beyond 10 elements, at most half of an array may be holes.
         if length > (2 * count).max(10) {
             return Err(self.refuse("table", "excessively sparse array"));
         }

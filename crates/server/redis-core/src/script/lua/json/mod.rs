@@ -1,4 +1,5 @@
-//! The library `cjson`. Strings are bytes, which need not be UTF-8.
+//! The Lua library `cjson` of Redis scripts, with its settings. Strings are bytes, which need not
+//! be UTF-8.
 
 mod decode;
 mod encode;
@@ -12,6 +13,7 @@ use super::library::function;
 /// Greatest nesting, whatever a script sets. Each level takes stack.
 const DEPTH_MAX: usize = 128;
 
+/// What a script has set by the functions of the library. It lasts for one run.
 #[derive(Clone, Copy)]
 struct Settings {
     encode_depth_max: usize,
@@ -40,7 +42,9 @@ fn too_deep(lua: &Lua, depth_max: usize, message: String) -> Error {
     }
 }
 
+/// Returns the member of `cjson` that has this name, or nil.
 pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
+    // Such a function sets its value if it gets an argument, and returns the value.
     let setting = |field: fn(&mut Settings) -> &mut usize, max: usize| {
         function(lua, move |args| {
             let mut settings = Settings::of(args.lua);
@@ -73,6 +77,7 @@ pub(super) fn member(lua: &Lua, name: &str) -> Result<Value> {
     }
 }
 
+/// Returns the one argument, and fails if there are more or none.
 fn only<'a>(args: &'a Args) -> Result<&'a Value> {
     match args.values.len() {
         1 => Ok(args.get(1)),
