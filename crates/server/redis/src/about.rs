@@ -1,4 +1,6 @@
-//! What clients ask about the server.
+//! Answers the Redis commands by which clients ask about the server: `CONFIG`, `COMMAND` and
+//! `TIME`. The answers are those of Redis, as far as they are true here. `words` has the name of a
+//! command, then its arguments.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
@@ -64,7 +66,10 @@ pub(crate) fn time() -> Reply {
     Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into())
 }
 
+/// Runs `CONFIG`. `CONFIG SET` changes nothing, and succeeds only where nothing would need to
+/// change.
 pub(crate) fn config(words: &[Bytes]) -> Reply {
+    // Redis 7 has renamed the `ziplist` settings to `listpack`, and accepts both names.
     let current = |name: &Bytes| lower(name).replace("ziplist", "listpack");
     match (lower(&words[1]).as_str(), &words[2..]) {
         ("get", patterns @ [_, ..]) => {
@@ -107,6 +112,7 @@ pub(crate) fn config(words: &[Bytes]) -> Reply {
     }
 }
 
+/// Runs `COMMAND`, which describes the commands that are served.
 pub(crate) fn command(words: &[Bytes]) -> Reply {
     let of_keys = Spec::all().map(|spec| {
         let flag = if spec.is_write { "write" } else { "readonly" };

@@ -1,5 +1,8 @@
 //! Sends the programs for several keys in one call of the store. A
 //! [`Program`](dynamokv_redis_core::Program) has the commands for one key.
+//!
+//! A write has a *ticket*, which holds its idempotency key. It is *late* if this process has
+//! stalled since it arrived, and must then not begin (see `stall`).
 
 use bytes::Bytes;
 use dynamokv_api::{Action, ErrorKind, Mutation, Outcome, Request, Response, Ticket};
@@ -40,6 +43,7 @@ impl Keyspace<'_> {
         for (at, (call, outcome)) in calls.into_iter().zip(outcomes).enumerate() {
             results.push(match outcome {
                 Some(Ok(response)) => self.conclude(call, Ok(response)),
+                // A program that has failed is retried on its own, as far as that can help.
                 Some(Err(failure)) if failure.kind != ErrorKind::Overloaded => {
                     retries.push(async move {
                         let sent = self.resume(self.request(&call), began, Some(failure)).await;
@@ -100,6 +104,7 @@ impl Keyspace<'_> {
             }
         }
 
+        // A write that a stall has left without an outcome may still be applied.
         for (call, outcome) in calls.iter().zip(&mut outcomes) {
             if call.ticket.is_some() {
                 outcome.get_or_insert_with(|| Err(interrupted()));
@@ -113,6 +118,7 @@ impl Keyspace<'_> {
         Request::new(self.name, call.key.clone(), operation)
     }
 
+    /// Releases the ticket of a program, and decodes its answer; `None` if it may succeed alone.
     fn conclude(
         &self,
         call: KeyProgram<'_>,

@@ -33,15 +33,20 @@ const STRANGER_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct Client<'a> {
     pub(crate) front: &'a FrontEnd,
     pub(crate) session: &'a Session,
-    /// That of the front end, within the memory budget.
+    /// The store of the front end, with this connection's requests counted against the memory
+    /// budget.
     store: Arc<dyn Store>,
+    /// The entry of this connection in `CLIENT LIST`.
     pub(crate) listed: Listed<'a>,
+    /// Tells whether the process has stalled since the present requests arrived.
     pub(crate) arrival: Arrival,
     pub(crate) protocol: Protocol,
     pub(crate) database: Database,
     /// `Bearer` and the token.
     bearer: Option<String>,
+    /// Whether the last request was retried in vain.
     is_failing: AtomicBool,
+    /// How many keys a read of several keys fetches together.
     snapshot_width: Mutex<Width>,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) watch: Option<Watch>,
@@ -233,6 +238,7 @@ impl<'a> Client<'a> {
                 self.watch = None;
                 Reply::OK
             }
+            // Only `EXEC` and `DISCARD` get here, outside a transaction.
             _ => Reply::error(format!(
                 "ERR {} without MULTI",
                 lower(&words[0]).to_uppercase()
@@ -241,7 +247,7 @@ impl<'a> Client<'a> {
         Ok(reply.encoded(self.protocol))
     }
 
-    /// The name of a user has no effect: the token says who calls.
+    /// Runs `AUTH`, whose password is an access token. The name of a user has no effect.
     async fn authenticate(&mut self, words: &[Bytes]) -> Result<Reply, Fault> {
         let token = match words {
             [_] if self.session.guard().clients == TlsMode::Off => {
@@ -333,9 +339,10 @@ impl<'a> Client<'a> {
         obstacle.map_or(Ok(Reply::OK), |why| Err(Fault::new(format!("ERR {why}"))))
     }
 
-    /// Fails if the nodes refuse a caller to which a gateway is about to tell its figures.
+    /// Fails if the nodes refuse the caller's token. A gateway cannot check one itself, and must
+    /// not show its figures to any caller.
     async fn confirm(&self, access: &Access) -> Result<(), Failure> {
-        // These commands pass all connections, so others run between two of them.
+        // `INFO` and `CLIENT LIST` visit all connections, so other tasks run between two of them.
         tokio::task::yield_now().await;
         match access.confirmed_by(self.front.store.as_ref()).await {
             Err(failure) if failure.kind == ErrorKind::Denied => Err(failure),

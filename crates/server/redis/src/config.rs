@@ -1,4 +1,5 @@
-//! The settings of a front end.
+//! The settings of the *front end*, which serves Redis clients from a store. A Redis *database* is
+//! a number that stands for a keyspace.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +24,8 @@ pub struct Config {
     pub in_flight_max: usize,
     /// The timeout of the store. A command is retried for twice as long.
     pub timeout: Duration,
-    /// Greatest value in bytes. It bounds the commands for one key, with room for their other words.
+    /// Greatest value in bytes. It also bounds the commands for one key, with room for their other
+    /// arguments.
     pub value_bytes_max: usize,
 }
 

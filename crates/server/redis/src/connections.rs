@@ -1,4 +1,5 @@
-//! The open connections of a port, and `CLIENT`.
+//! Lists the open connections of a Redis port, and runs the command `CLIENT` on that list. `words`
+//! has the name of a command, then its arguments.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -29,10 +30,12 @@ struct Table {
     past_commands: u64,
 }
 
+/// One open connection.
 struct Row {
     id: i64,
     caller: Caller,
     opened: Instant,
+    /// The connection's share of the server's limit, which knows how long it has been idle.
     slot: Weak<ConnectionSlot>,
     commands: AtomicU64,
     profile: Mutex<Profile>,
@@ -47,6 +50,7 @@ pub(crate) struct Profile {
     /// -1 for a keyspace that was selected by its name.
     pub(crate) database: i64,
     pub(crate) protocol: Protocol,
+    /// The access token. `CLIENT LIST` shows a caller the connections with the same one.
     pub(crate) bearer: Option<String>,
 }
 

@@ -1,4 +1,8 @@
 //! The keyspace that a connection has selected, by its name or by the number of a database.
+//!
+//! A connection asks a node once whether the keyspace can serve it, and of which kind it is; the
+//! database is then *confirmed*. An *obstacle* is a reason why it cannot. A keyspace without
+//! siblings runs *programs*, the Redis commands for one key.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -23,7 +27,7 @@ pub(crate) struct Database {
     pub(crate) number: Option<u32>,
     /// Whether a node has said that the keyspace can serve it. Until then each command asks.
     is_confirmed: AtomicBool,
-    /// What that node has said. Until then it is `true`.
+    /// Whether that node has said that the keyspace keeps siblings. Until then it is `true`.
     keeps_siblings: AtomicBool,
     /// The keyspace info that was last fetched, and when.
     recent: Mutex<Option<(Instant, KeyspaceInfo)>>,
@@ -46,6 +50,7 @@ impl Database {
         let keyspace = named.map_or(DEFAULT_KEYSPACE, String::as_str);
 
         let first = Self::new(keyspace.to_owned(), Some(0));
+        // The kind is presumed, which saves each new connection a request.
         if first.is_usual_first() && front.presumes_programs.load(Relaxed) {
             first.confirm(false);
         }
@@ -201,7 +206,7 @@ impl Keyspace<'_> {
             {
                 failure.message
             }
-            // The command itself finds out.
+            // The caller may lack only the role for this query, so the command itself finds out.
             Err(fault)
                 if fault.kind() == Some(ErrorKind::Denied)
                     && !self.database.would_adopt(&self.front.config, true) =>
@@ -246,6 +251,7 @@ impl Keyspace<'_> {
     pub(crate) async fn flush_others(self) -> Result<(), Fault> {
         let config = &self.front.config;
         let existing = self.databases(false).await?;
+        // A database that the settings name is always flushed, and any other only if it exists.
         let is_due = |number: &u32| {
             config.databases.contains_key(number)
                 || existing.iter().any(|(it, _)| it.number == Some(*number))

@@ -1,4 +1,5 @@
-//! Why a command has no result, as the error that its client gets.
+//! The error type of the Redis front end: why a command has no result, and the error reply that its
+//! client gets. The first word of that reply tells whether the command may have taken effect.
 
 use dynamokv_api::{ErrorKind, Failure, Reason};
 use dynamokv_redis_core::Reply;
@@ -7,7 +8,7 @@ use dynamokv_redis_core::Reply;
 pub(crate) enum Fault {
     /// An error that is worded already.
     Reply(Reply),
-    /// That of the store.
+    /// A failure of the store.
     Store(Box<Failure>),
 }
 
@@ -103,6 +104,7 @@ impl Fault {
             (_, Reason::KeyspaceKind) => "SIBLINGS",
             _ => "ERR",
         };
+        // The code says this already, so the message need not.
         let said = [
             "not applied: ",
             "unknown: ",

@@ -1,4 +1,7 @@
 //! Accounts for the memory of a reply that is put together from several requests.
+//!
+//! A *charge* is a reservation in the memory budget of the process, and an *account* holds those of
+//! one connection.
 
 use dynamokv_redis_core::Program;
 use dynamokv_serve::{Account, Charge, Purpose};

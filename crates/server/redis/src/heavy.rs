@@ -4,6 +4,8 @@
 //! *allowance* of work and memory, in the time slice of its keyspace. Programs have no side
 //! effects, so one that needs more runs again in a *lane*: one of a limited number of permits for
 //! heavy jobs, which run beside those threads.
+//!
+//! A *program* is the Redis commands for one key, and *work* is estimated CPU time in nanoseconds.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -21,11 +23,14 @@ use crate::keyspace::Keyspace;
 /// The work for one of the 128 units of tokio's budget, after which a task lets the others run. The
 /// budget is shared by all programs of a task, such as those of one `MGET`.
 const WORK_PER_UNIT: u64 = Allowance::LIGHT.work / 256;
+/// The bytes that are copied for one unit of tokio's budget.
 const BYTES_PER_UNIT: usize = 8 << 10;
-/// So many words or keys are sorted or encoded in about the time of [`Allowance::LIGHT`].
+/// The number of arguments or keys that are sorted or encoded in about the time of
+/// [`Allowance::LIGHT`].
 pub(crate) const LIGHT_ELEMENTS_MAX: usize = 10_000;
-/// So few are not worth timing.
+/// Up to this number of elements, a job runs at once and is not timed.
 const FREE_ELEMENTS_MAX: usize = LIGHT_ELEMENTS_MAX / 20;
+/// How long a reading of the CPU time is reused.
 const CPU_TIME_RESOLUTION: Duration = Duration::from_micros(100);
 
 /// About 4 µs, less than the rest of a request. Such work needs neither a time slice nor a yield.
@@ -109,7 +114,8 @@ impl Keyspace<'_> {
             return Ok(slices.run(self.name, job));
         }
 
-        // Any caller can select a keyspace, but only one with a role may take its turns.
+        // Any caller can select a keyspace, but only one with a role may use up its share of the
+        // lanes.
         Box::pin(self.admit(0)).await?;
         Ok(Box::pin(self.lane()).await?.run_in_place(job))
     }

@@ -1,4 +1,4 @@
-//! `INFO`: the figures of this process and port, and the sizes of the databases.
+//! The Redis command `INFO`: the figures of this process and port, and the sizes of the databases.
 
 use std::time::Duration;
 
@@ -39,6 +39,7 @@ pub(crate) async fn info(keyspace: Keyspace<'_>, asked: &[Bytes]) -> Reply {
     Reply::bulk(sections.join("\n").replace('\n', "\r\n"))
 }
 
+/// Returns the name and the lines of each section that needs no request to a node.
 fn of_process(front: &FrontEnd) -> Vec<(&'static str, String)> {
     let uptime_s = front.started.elapsed().as_secs();
     let server = format!(

@@ -1,7 +1,10 @@
-//! Commands that need no stored value.
+//! Runs the Redis commands that need no stored value, such as a script without a key.
 //!
 //! They run in the front end, once a node has *admitted* them: it has checked the role and the
 //! quota of the caller in a [keyspace query](crate::keyspace_query).
+//!
+//! A *report* is such a query that names a refused command, so that operators learn of it. A
+//! *program* is the commands of one request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +24,7 @@ use crate::{about, heavy};
 
 /// Longest delay of an error by its report.
 const REPORT_WITHIN: Duration = Duration::from_millis(500);
+/// Least interval between two reports of one command in one keyspace.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The recent reports of a port, by keyspace and command: when each was sent, and its answer.
@@ -89,7 +93,8 @@ impl Keyspace<'_> {
     ) -> Result<Answer, Fault> {
         self.admit(program.commands.len()).await?;
 
-        // A stamp with a version never ages.
+        // A stamp identifies the state of a key for `WATCH`. One with a version never ages, so this
+        // key always counts as unchanged.
         let mut stamp = Stamp::default();
         stamp.version = 1;
         let context = about::context();

@@ -3,6 +3,8 @@
 //! [`Keyspace`] bundles what a command needs to reach the store, and other modules add methods to
 //! it. Commands travel as a [`Program`] for one key. A write is *in doubt* once an attempt may have
 //! been applied. It is *late* if this process has [stalled](crate::stall) since it arrived.
+//!
+//! A write has a *ticket*, which holds its idempotency key in a reusable *slot*.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -44,6 +46,7 @@ const STALLED: &str = "the server was paused before the command began; send it a
 pub(crate) struct Keyspace<'a> {
     pub(crate) front: &'a FrontEnd,
     pub(crate) store: &'a dyn Store,
+    /// The connection's share of the memory budget.
     pub(crate) account: &'a Account,
     pub(crate) access: &'a Access,
     pub(crate) name: &'a str,
@@ -116,6 +119,7 @@ impl<'a> Keyspace<'a> {
 
     /// Checks that the caller may write a key, for a write command that has found nothing to change.
     pub(crate) async fn authorize_write(&self, key: &Bytes) -> Result<(), Fault> {
+        // A removal of no members needs the role of a write, and changes nothing.
         let nothing = Crdt::new(crdt::Kind::Set, crdt::Action::Remove(Vec::new()));
         let request = Request::new(self.name, key.clone(), nothing);
         if self.access.identity().is_some() || self.access.credential().is_none() {
@@ -237,6 +241,7 @@ impl<'a> Keyspace<'a> {
         self.is_failing.store(false, Relaxed);
     }
 
+    /// Sends a request once. With `ends_at_stall`, a stall ends the wait with an unknown outcome.
     async fn attempt(&self, request: Request, ends_at_stall: bool) -> Result<Response, Failure> {
         let mut outcomes = self.store.call(self.access, vec![request]);
         let first = match ends_at_stall {
@@ -293,6 +298,7 @@ pub(crate) fn answer_in(response: Values, commands: usize) -> Result<Answer, Fau
     Ok(answer)
 }
 
+/// Returns the failure of a write that a stall has interrupted. Its outcome is unknown.
 pub(crate) fn interrupted() -> Failure {
     let message = "the server was paused while the command was in progress";
     Failure::new(ErrorKind::Unknown, Reason::Unacknowledged, message)

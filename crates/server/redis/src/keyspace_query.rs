@@ -1,8 +1,8 @@
 //! Keyspace queries: requests for the settings and sizes of keyspaces, from a front end to a node.
 //!
-//! A query travels as the program of a request without a key. Only nodes know roles, quotas and the
-//! catalog. So a command that needs no stored value is checked against them by a keyspace query, in
-//! the same way at a node and at a gateway.
+//! A query travels in a request without a key, in place of the *program*: the encoded Redis
+//! commands. Only nodes know roles, quotas and the catalog. So a command that needs no stored value
+//! is checked against them by a keyspace query, in the same way at a node and at a gateway.
 
 use bytes::Bytes;
 use dynamokv_api::command;
@@ -152,7 +152,7 @@ pub const NEEDS_AGREEMENT: &str = "command";
 /// Stands for any write to a keyspace with siblings that lacks the setting `redis-siblings`.
 pub const SIBLING_WRITE: &str = "sibling_write";
 
-/// Returns the command by which an operator gives a keyspace that setting.
+/// Returns the command by which an operator gives a keyspace the setting `non-atomic`.
 fn non_atomic_command(keyspace: &str, is_unused: bool) -> String {
     match is_unused {
         true => command!(

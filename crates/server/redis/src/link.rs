@@ -1,4 +1,5 @@
-//! Buffered reads and writes on the socket of a connection, within the memory budget.
+//! A *link* is the socket of one Redis connection, with buffered reads and writes within the memory
+//! budget. A *charge* is a reservation in that budget, made through the connection's *account*.
 //!
 //! A link reads while it writes, since many clients send a whole pipeline before they read a reply.
 
@@ -26,6 +27,7 @@ const UNSENT_BYTES_MAX: usize = 64 << 20;
 const STALL_MAX: Duration = Duration::from_secs(10);
 /// Interval in which a connection that waits for its client looks for room in the memory budget.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// Longest time for which a closing connection discards what its client still sends.
 const LINGER_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) struct Link<S> {
@@ -81,6 +83,7 @@ impl<S: Connection> Link<S> {
             charge.set(queued.min(charge.bytes()));
         }
         let bytes = queued + self.parser.request_bytes();
+        // What fits into the usual read buffer is not charged.
         if bytes <= READ_BYTES || !self.account.is_limited() {
             return Ok(());
         }
@@ -104,7 +107,8 @@ impl<S: Connection> Link<S> {
         Ok(())
     }
 
-    /// A small request may be the `EXEC` that ends a transaction.
+    /// Skips the arriving request if it is large. A small one stays, since it may be the `EXEC`
+    /// that ends a transaction.
     fn refuse_if_large(&mut self, error: &Error) {
         if self.parser.request_bytes() > READ_BYTES {
             self.parser.refuse(Fault::from(error.clone()).reply());

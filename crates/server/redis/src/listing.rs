@@ -1,4 +1,8 @@
-//! Commands on all keys, which are listings of the keyspace.
+//! The Redis commands on all keys: `KEYS`, `SCAN`, `DBSIZE`, `RANDOMKEY` and `FLUSHDB`. They list
+//! the keyspace in the order of *tokens*, the hashes of the keys.
+//!
+//! Matching a pattern is counted in *steps*. A long match runs in a *lane*, a permit for heavy work
+//! beside the threads that serve other clients (see `heavy`).
 
 use bytes::Bytes;
 use dynamokv_api::ListKeys;
@@ -14,7 +18,7 @@ use crate::parsed_command::lower;
 
 /// A cursor is a token without these bits, so that JavaScript can hold it as a number.
 pub(crate) const HIDDEN_BITS: u32 = 11;
-/// A shorter page costs the nodes as much.
+/// Least `COUNT` of a scan. A shorter page costs the nodes as much.
 const COUNT_MIN: i64 = 100;
 const COUNT_MAX: i64 = 1_000;
 
@@ -128,7 +132,8 @@ impl Keyspace<'_> {
         Ok(Reply::Null)
     }
 
-    /// The cursor has no state, so any node goes on from it. A call reads one page, which may have no match.
+    /// Runs `SCAN`. The cursor has no state, so any node goes on from it. A call reads one page,
+    /// which may have no match.
     pub(crate) async fn scan(self, words: &[Bytes]) -> Result<Reply, Fault> {
         let cursor = lower(&words[1]).parse::<u64>();
         let cursor = cursor.map_err(|_| Fault::new("ERR invalid cursor"))?;
@@ -150,6 +155,7 @@ impl Keyspace<'_> {
         let mut pages = Pages::new(self, pattern, list).await?;
         let mut keys = Vec::new();
         let mut next = None;
+        // The cursor must advance, so pages are read until one ends beyond it.
         while next.is_none()
             && let Some(page) = pages.next().await?
         {
@@ -160,7 +166,8 @@ impl Keyspace<'_> {
                 .filter(|next| *next > cursor);
         }
 
-        // The keys at the last place begin the next call.
+        // The keys whose token gives the next cursor are left to the next call, which begins with
+        // them.
         keys.retain(|key| Some(Token::of(self.name.as_bytes(), key).0 >> HIDDEN_BITS) != next);
         let mut keys = self.matching(pattern, &keys, &mut { STEPS_MAX }).await?;
         if let Some(wanted) = wanted {

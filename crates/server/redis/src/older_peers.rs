@@ -1,5 +1,5 @@
-//! Recognizes errors by their text. Nodes of 0.1.1 send no more than that, since an error of Redis
-//! has no fields.
+//! Recognizes two kinds of error replies by their text, for clusters with nodes of 0.1.1. Those
+//! send no more than the text, since an error of Redis has no fields.
 
 use dynamokv_redis_core::Reply;
 

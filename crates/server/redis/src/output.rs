@@ -1,4 +1,5 @@
-//! The replies of a connection that are not sent yet.
+//! Queues the encoded replies of a Redis connection until its socket takes them. A *charge* is a
+//! reservation in the memory budget of the process, made through the connection's *account*.
 
 use std::collections::VecDeque;
 
@@ -48,6 +49,7 @@ impl Output {
             self.open.clear();
         }
 
+        // Small replies are copied together, so that one write sends many.
         if reply.len() <= CHUNK_BYTES {
             self.open.extend_from_slice(reply);
         } else if reply.is_unique() {

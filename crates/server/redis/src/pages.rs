@@ -1,4 +1,5 @@
-//! The keys of a keyspace with a prefix, page by page in the order of their tokens.
+//! Lists the keys of a keyspace that have a prefix, page by page in the order of their *tokens*
+//! (hashes), for commands such as `KEYS` and `SCAN`.
 
 use bytes::Bytes;
 use dynamokv_api::{DataType, Keys, ListKeys};
@@ -16,12 +17,14 @@ pub(crate) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    /// Lists the keys that may match a pattern. A role for a prefix allows that too.
+    /// Lists the keys that begin with the literal start of a pattern. So a caller whose role is
+    /// limited to that prefix may list them too.
     pub(crate) async fn new(
         keyspace: Keyspace<'a>,
         pattern: &Bytes,
         mut first: ListKeys,
     ) -> Result<Self, Fault> {
+        // Only with siblings can a key have just plain items, which its types then show.
         first.with_types = keyspace.keeps_siblings_now().await?;
 
         let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));

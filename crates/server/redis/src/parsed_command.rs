@@ -1,4 +1,6 @@
-//! What a request is: a command on keys, one of the front end, or one that is refused.
+//! Classifies a Redis request by its name: a command on keys, a *verb*, which this crate (the
+//! *front end*) runs itself, or a command that is refused. It also renders the table of all
+//! commands.
 
 use std::fmt::Write;
 
@@ -7,9 +9,9 @@ use dynamokv_redis_core::{Command, Group, Reply, Spec};
 
 /// A request with a known name and a valid number of arguments.
 pub(crate) enum ParsedCommand {
-    /// The library runs it.
+    /// A command on keys, which `dynamokv_redis_core` runs.
     Keys(Command),
-    /// The front end does; with name and arguments.
+    /// A command of the front end, with its name and arguments.
     Own(Verb, Vec<Bytes>),
     /// A command for data that is not served. Operators are told, since libraries may hide the error.
     Unsupported(&'static str, Reply),
@@ -59,7 +61,8 @@ verbs! {
     Watch "watch" -2
 }
 
-/// The commands of applications that are refused, after the reason.
+/// The commands of applications that are refused. Each row has a reason, and the names to which it
+/// applies.
 const REFUSED: &[(&str, &str)] = &[
     (
         "there are no blocking commands",
@@ -117,6 +120,7 @@ impl ParsedCommand {
             return Command::parse(words).map(Self::Keys);
         }
         if let Some(&(verb, name, arity)) = VERBS.iter().find(|(_, name, _)| is_named(name)) {
+            // A negative arity is the least number of words, and a positive one the exact number.
             let least = arity.unsigned_abs() as usize;
             return match words.len() == least || arity < 0 && words.len() > least {
                 true => Ok(Self::Own(verb, words)),

@@ -1,4 +1,6 @@
-//! `PING` fails while no key of its database can be served, since load balancers go by it.
+//! The check behind the Redis command `PING`, which fails while no key of its database can be
+//! served, since load balancers go by it. A *probe* is the request that asks a node whether it can
+//! serve any.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Runs the requests of a connection, and answers them in their order.
+//! The main loop of a Redis connection: runs its requests, and answers them in their order.
 //!
-//! Commands on one key pass through the [window](crate::window). Any other request runs when all
-//! before it are answered.
+//! Commands on one key pass through the [window](crate::window), a queue of *steps*. A step is
+//! consecutive commands on the same key, sent as one *program*, and a *round* runs several steps
+//! together. Any other request runs when all before it are answered.
 //!
 //! A connection is *in doubt* after a command with an unknown outcome. That command may still take
 //! effect, so the commands that were sent behind it are refused. The *backlog* is what the client
@@ -29,9 +30,9 @@ use crate::step::{State, Step, length};
 use crate::transaction::Transaction;
 use crate::window::Window;
 
-/// An idle connection keeps the memory of so many steps.
+/// The number of steps whose memory an idle connection keeps.
 const IDLE_STEPS: usize = 4;
-/// Replies wait so long for those of the commands behind them.
+/// Longest time for which replies wait for those of the commands behind them.
 const DELAY_MAX: Duration = Duration::from_millis(20);
 /// A pipeline has ended once its client has sent nothing for this time.
 const SILENCE: Duration = Duration::from_millis(50);
@@ -78,6 +79,7 @@ pub(crate) async fn serve(client: Client<'_>, link: Link<impl Connection>) -> io
         };
 
         session.slot().set_busy(true);
+        // A backlog must not run as usual: its client may have given up on its writes.
         let backlog_until = pipeline.backlog_until.take();
         let is_backlog = was_woken_by_stall
             || pipeline.has_stalled()
@@ -98,6 +100,7 @@ pub(crate) async fn serve(client: Client<'_>, link: Link<impl Connection>) -> io
 }
 
 impl<S: Connection> Pipeline<'_, S> {
+    /// Returns the next complete request, or the error that is its reply.
     fn next(&mut self) -> Option<Result<ParsedCommand, Reply>> {
         if self.ahead.is_some() || self.has_ended {
             return self.ahead.take();
@@ -260,6 +263,7 @@ impl<S: Connection> Pipeline<'_, S> {
         self.link.send_during(round, true).await
     }
 
+    /// Tells the store which keys the window will write soon, which makes creating them quicker.
     async fn announce(&mut self) {
         let client = &self.client;
         if !self.is_in_doubt
@@ -272,6 +276,7 @@ impl<S: Connection> Pipeline<'_, S> {
         }
     }
 
+    /// Runs one step outside a round, and answers it.
     async fn run_alone(&mut self, step: Step) {
         let mut program = step.program;
         if self.is_in_doubt || self.client.database.may_keep_siblings() {
@@ -305,6 +310,7 @@ impl<S: Connection> Pipeline<'_, S> {
         self.reply_to_all(program.commands.len(), answered.map(|it| it.replies));
     }
 
+    /// Runs and answers commands one at a time, so that each has its own outcome.
     async fn run_each(&mut self, commands: Vec<Command>) {
         for command in commands {
             let length = Box::pin(self.run(Ok(ParsedCommand::Keys(command)))).await;
@@ -396,6 +402,7 @@ fn behind_unknown() -> Reply {
     Reply::error("NOTAPPLIED the outcome of an earlier command of this pipeline is unknown")
 }
 
+/// Returns whether the first word of a line shows an HTTP request.
 fn is_http(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }

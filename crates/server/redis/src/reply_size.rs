@@ -1,4 +1,6 @@
-//! How large the reply to a program can be, for the memory budget.
+//! Bounds the size of the reply to a *program*, the Redis commands for one key, before it runs. The
+//! memory budget reserves by that bound, which counts how many copies of the key's value the reply
+//! can hold.
 
 use bytes::Bytes;
 use dynamokv_redis_core::{Allowance, Command, Group, Outline, Program};
@@ -9,6 +11,8 @@ pub fn reply_bounds(value_bytes_max: usize) -> ReplyBounds {
     ReplyBounds::new(value_bytes_max, copies_in_program)
 }
 
+/// Returns how often the replies can contain the value; `None` if that has no bound, or the program
+/// is malformed or too large to decode here.
 fn copies_in_program(encoded: &Bytes) -> Option<usize> {
     Outline::of(encoded).check(Allowance::LIGHT).ok()?;
     let program = Program::decode(encoded.clone())?;
@@ -30,6 +34,8 @@ fn copies(command: &Command) -> Option<usize> {
         "mget" => return Some(words.len() - 1),
         "set" => words.iter().skip(3).any(is_get),
         "exists" | "type" | "ttl" | "pttl" | "hexists" | "sismember" | "zscore" => false,
+        // The other commands are told by their names: a write such as `LPOP` returns data, and a
+        // read such as `HLEN` does not.
         name if spec.is_write => ["get", "pop", "move", "sort"]
             .iter()
             .any(|it| name.contains(it)),

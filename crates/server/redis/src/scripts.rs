@@ -1,5 +1,6 @@
-//! The scripts that clients have sent to this process, for each keyspace. Each travels whole to the
-//! owner of its key.
+//! Caches the Lua scripts that clients have sent to this process, for each keyspace, and runs
+//! `SCRIPT`. A script travels whole to the node that runs it, so `EVALSHA` is resolved here, by its
+//! *digest*: the SHA-1 of the source.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,14 +14,15 @@ use crate::keyspace::Keyspace;
 use crate::listing::check_flush;
 use crate::parsed_command::{ParsedCommand, Verb, lower, unknown_subcommand};
 
-/// Beyond it, the keyspace with the most forgets its oldest. Clients send a script again after
-/// `NOSCRIPT`.
+/// Greatest size of all scripts. Beyond it, the keyspace with the most forgets its oldest. Clients
+/// send a script again after `NOSCRIPT`.
 const BYTES_MAX: usize = 32 << 20;
 /// What a script takes beside its source.
 const BESIDE_BYTES: usize = 256;
-/// Compiling a byte of source takes up to the time of so many elements.
+/// The time of compiling a byte of source, in the unit of `Keyspace::by_size`: the time of sorting
+/// or encoding one key.
 const ELEMENTS_PER_BYTE: usize = 3;
-/// Starting the compiler takes the time of so many elements.
+/// The time of starting the compiler, in the same unit.
 const ELEMENTS_OF_START: usize = 700;
 
 #[derive(Default)]
@@ -29,7 +31,9 @@ pub(crate) struct Scripts(Mutex<BTreeMap<String, Cache>>);
 /// The scripts of one keyspace.
 #[derive(Default)]
 struct Cache {
+    /// The source of each digest.
     sources: BTreeMap<Bytes, Bytes>,
+    /// The digest of each source, so that `EVAL` of a known script needs no compiler.
     digests: BTreeMap<Bytes, Bytes>,
     /// The digests, oldest first.
     order: VecDeque<Bytes>,

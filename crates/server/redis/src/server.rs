@@ -1,4 +1,5 @@
-//! The front end, and a port that serves it.
+//! The entry of this crate. A `FrontEnd` speaks the Redis protocol for a store, and holds what its
+//! connections share. A `Server` serves one on a TCP port.
 
 use std::io;
 use std::sync::Arc;
@@ -25,20 +26,24 @@ use crate::{Config, pipeline};
 pub struct FrontEnd {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) config: Config,
+    /// The source of the idempotency keys of writes.
     pub(crate) slots: Slots,
     /// The requests of all pipelines in progress, without the first of each.
     pub(crate) overlapping: Limit,
     pub(crate) scripts: Scripts,
+    /// Shares the CPU time of the serving threads among the keyspaces.
     pub(crate) slices: TimeSlices,
     pub(crate) connections: Connections,
     /// `None` behind a server of the caller.
     pub(crate) connection_limit: Option<Limit>,
+    /// The refused commands that were reported to a node lately.
     pub(crate) reports: Reports,
     /// Whether a new connection takes the keyspace `redis` for one that runs programs, and so saves
     /// a keyspace query. A [`Server`] waits until a node has said so; the store of a caller may
     /// answer none.
     pub(crate) presumes_programs: AtomicBool,
     pub(crate) cursors: Cursors,
+    /// When each keyspace has last passed the check of `PING`.
     pub(crate) passes: Passes,
     pub(crate) started: Instant,
 }

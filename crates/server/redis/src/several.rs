@@ -1,5 +1,8 @@
 //! Runs commands by the number of their keys. A command with several keys, such as `MGET`, becomes
 //! a request for each key.
+//!
+//! Such a command is not atomic, so some need the keyspace setting `non-atomic`. `words` has the
+//! name of a command, then its arguments, and a *program* is the commands of one request.
 
 use std::collections::BTreeMap;
 use std::slice::Chunks;
@@ -21,7 +24,7 @@ pub(crate) const READS_MAX: usize = 32;
 /// their sizes tell how many of the next ones fit into these bytes.
 pub(crate) const FIRST_READS: usize = 8;
 const READ_BYTES_MAX: usize = 2 << 20;
-/// So many bytes are copied in the time that one element takes.
+/// The bytes that are copied in one unit of `Keyspace::by_size`: the time of encoding one key.
 const BYTES_PER_ELEMENT: usize = 200;
 
 /// The keys that commands name.
@@ -217,10 +220,12 @@ impl Keyspace<'_> {
         }
         self.require_non_atomic(name).await?;
 
+        // One program reads the value and its expiry, so that they belong together.
         let read = ["dump", "pexpiretime"].map(|it| Command::parse(vec![it.into(), from.clone()]));
         let read = Program::new(read.into_iter().collect::<Result<_, _>>()?, self.protocol);
         let found = self.run(from, &read).await?.replies.into_iter().map(decode);
         let (payload, end_ms) = match &found.collect::<Result<Vec<_>, _>>()?[..] {
+            // `PEXPIRETIME` says -1 for no expiry, and `RESTORE` takes 0 for that.
             [Reply::Bulk(payload), Reply::Integer(end_ms)] => (payload.clone(), *end_ms.max(&0)),
             _ => {
                 self.authorize_write(to).await?;
@@ -262,6 +267,7 @@ pub(crate) fn can_run(command: &Command) -> bool {
         || NEED_NON_ATOMIC.contains(&name)
 }
 
+/// Decodes a reply, and turns an error reply into an `Err`.
 pub(crate) fn decode(mut encoded: Bytes) -> Result<Reply, Fault> {
     match Reply::decode(&mut encoded).ok_or_else(dynamokv_api::Failure::mismatch)? {
         error @ Reply::Error(_) => Err(error.into()),
@@ -287,6 +293,7 @@ fn length_bound(reply: &Reply) -> usize {
     }
 }
 
+/// Returns the reply to `DEL` or `EXISTS`, from those for its single keys.
 pub(crate) fn sum(replies: Vec<Reply>) -> Reply {
     let ones = replies.iter().filter(|reply| **reply == Reply::Integer(1));
     Reply::Integer(ones.count() as i64)

@@ -1,4 +1,5 @@
-//! A transaction that reads several linearizable keys, as they were at one moment.
+//! Reads several linearizable keys as they were at one moment, for `MGET` and read-only
+//! transactions. This is a *snapshot* here, not the copy of a data directory.
 //!
 //! The first pass fetches the *stamp* of each key, which identifies its state. The second reads
 //! each key on the condition that its stamp is unchanged, as after `WATCH`. If none has changed,
@@ -68,6 +69,7 @@ impl Keyspace<'_> {
 
     /// Makes each part depend on the present state of its key.
     async fn stamp(&self, mut parts: &mut [Part]) -> Result<(), Fault> {
+        // A program without commands is answered with the stamp of its key.
         let look = Program::default();
         while !parts.is_empty() {
             let answers = self.run_first(parts, Some(&look)).await?;
@@ -119,6 +121,8 @@ impl Keyspace<'_> {
             }
         }
 
+        // Without a batch, or if that had no answer, a few keys are read each with retries of its
+        // own.
         if answers.is_empty() {
             calls.truncate(FIRST_READS);
             let alone = calls.iter().map(|(key, program)| self.run(key, program));

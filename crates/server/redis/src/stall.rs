@@ -17,12 +17,12 @@ use crate::link::Link;
 
 /// A backlog has ended when its client is silent for so long.
 const SILENCE: Duration = Duration::from_millis(100);
-/// A socket takes at least so much while its process stands still. Behind a longer backlog, more
+/// The least that a socket buffers while its process stands still. Behind a longer backlog, more
 /// may have waited on the client's machine.
 const WINDOW_BYTES_MIN: usize = 32 << 10;
-/// Time in which that arrives.
+/// Time in which the bytes that have waited there arrive.
 const TRANSFER_MAX: Duration = Duration::from_secs(1);
-/// More than the buffers of two sockets hold.
+/// Greatest size of a backlog: more than the buffers of two sockets hold.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// A backlog is read, and answered, in parts of this size.
 const PART_BYTES: usize = 256 << 10;
@@ -32,6 +32,7 @@ const RETRANSMISSION_MAX: Duration = Duration::from_secs(120);
 /// Tells whether the requests that a connection has read may still begin to write.
 #[derive(Clone)]
 pub(crate) struct Arrival {
+    /// The time without a stall in which the requests have arrived.
     period: Freshness,
     is_late: bool,
 }
@@ -77,6 +78,7 @@ impl Arrival {
 /// The bytes that a client has sent up to the end of a stall.
 pub(crate) struct Backlog {
     bytes: usize,
+    /// How long the reads of the backlog have waited for the client.
     waited: Duration,
 }
 

@@ -2,6 +2,9 @@
 //! as one [`Program`], and so cost one request.
 //!
 //! The [window](crate::window) runs several steps together.
+//!
+//! A *stamp* identifies the state of a key. A *validation* fetches it again, to learn whether a
+//! read that ran ahead of its turn still holds.
 
 use bytes::Bytes;
 use dynamokv_redis_core::{Answer, Command, Program, Protocol, Stamp};
@@ -19,6 +22,7 @@ pub(crate) struct Step {
     pub(crate) state: State,
     /// Whether the store was told that this write will come.
     pub(crate) is_announced: bool,
+    /// The number of names and arguments of its commands.
     words: usize,
     bytes: usize,
 }
@@ -48,6 +52,7 @@ impl Step {
         step
     }
 
+    /// Returns whether the next command of the pipeline may join this step.
     pub(crate) fn can_take(&self, next: &Command) -> bool {
         next.keys().next() == Some(&self.key)
             && next.spec().is_write == self.is_write
@@ -59,12 +64,15 @@ impl Step {
         self.words += command.words().len();
         self.bytes += length(command.words());
         self.program.commands.push(command);
+        // The empty key is served by the front end itself, and a large step must not hold up a
+        // batch.
         if self.key.is_empty() || self.words > LIGHT_ELEMENTS_MAX || self.bytes > BYTES_MAX {
             self.state = State::Alone;
         }
     }
 
-    /// Takes the result of its program in a batch.
+    /// Takes the result of its program in a batch; `None` if that had no effect. `is_final` says
+    /// that the replies need no validation.
     pub(crate) fn record_run(&mut self, result: Option<Result<Answer, Fault>>, is_final: bool) {
         self.state = match result {
             Some(Ok(answer)) if is_final => State::Done(Ok(answer.replies)),
@@ -88,6 +96,7 @@ impl Step {
             return;
         };
         self.state = match result.map(|result| result.map(|answer| answer.stamp)) {
+            // The key has changed since the read, which must run again.
             Some(Ok(Some(now))) if !now.continues(then) => State::Waiting,
             Some(Ok(Some(_))) if is_next => State::Done(Ok(std::mem::take(replies))),
             Some(Ok(Some(_))) => return,

@@ -1,4 +1,5 @@
-//! The cursors of `SSCAN` and `HSCAN`.
+//! Remembers the cursors of `SSCAN` and `HSCAN` in a keyspace with siblings, where sets and hashes
+//! are read page by page.
 //!
 //! A page begins at a name, but clients hold a cursor as an integer. So a cursor is the hash of
 //! that name, and the port remembers the last ones. It means the same at each port that knows it.
@@ -28,6 +29,7 @@ struct Cursor {
 impl Cursors {
     /// Returns the cursor of the page that begins at `from`. It is never 0.
     pub(super) fn insert(&self, keyspace: &str, key: &[u8], from: &[u8]) -> u64 {
+        // The low bits are dropped, so that JavaScript can hold the number. 0 would end the scan.
         let number = (Token::of(key, from).0 >> HIDDEN_BITS).max(1);
         let mut cursors = self.0.lock();
         cursors.push_front(Cursor {

@@ -1,5 +1,8 @@
-//! `EXPIRE`, `TTL` and their kin. They run on a placeholder that has only the expiry of the key,
-//! and so follow the rules of all other keyspaces. Their change then becomes a request.
+//! `EXPIRE`, `TTL` and their variants in a keyspace with siblings. They run on a placeholder that
+//! has only the expiry of the key, and so follow the rules of all other keyspaces. Their change
+//! then becomes a request.
+//!
+//! A *plain* value is one that a client of another protocol has put, and is no counter, set or map.
 
 use std::time::Duration;
 
@@ -13,7 +16,8 @@ use crate::fault::Fault;
 use crate::keyspace_query::NEEDS_AGREEMENT;
 
 impl CrdtCommand<'_> {
-    /// `string` is what the placeholder shows to a command that also reads it.
+    /// Runs a command that reads or sets the expiry. `string` is what the placeholder shows to one
+    /// that also reads the value.
     pub(super) async fn expiry(
         &mut self,
         command: &Command,
@@ -22,6 +26,8 @@ impl CrdtCommand<'_> {
         let found = self.keyspace.describe(self.key).await?;
         let now_ms = found.clock_ms.ok_or_else(Failure::mismatch)?;
         let kind = found.kinds.first().copied();
+        // The outer `None` means that the key does not exist, and the inner one that it never
+        // expires.
         let end_ms = match kind {
             Some(_) => Some(found.expires_ms),
             None => self.end_of_plain().await?,
@@ -38,6 +44,7 @@ impl CrdtCommand<'_> {
                 self.expire_crdt(expiry).await?
             }
             (Change::Expire(_), None) => return Err(self.refuse_renewal(command).await),
+            // No write is sent, so no node would check the caller's role for one.
             _ if command.spec().is_write => {
                 return self
                     .keyspace
@@ -66,7 +73,7 @@ impl CrdtCommand<'_> {
         Ok(ends.max_by_key(|end| end.unwrap_or(u64::MAX)))
     }
 
-    /// Returns whether the key still exists.
+    /// Sets the expiry of a counter, set or map. Returns whether the key still exists.
     async fn expire_crdt(&mut self, expiry: Expiry) -> Result<bool, Fault> {
         Ok(self.send(Action::Expire(requested(expiry))).await?.count > 0)
     }

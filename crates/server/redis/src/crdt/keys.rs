@@ -1,5 +1,6 @@
-//! Commands on a key of any type. A plain value, which other clients write, is a string unless a
-//! counter, set or map hides it.
+//! The Redis commands on a key of any type, such as `TYPE` and `DEL`, in a keyspace with siblings.
+//! A *plain* value, which clients of other protocols write, is a string unless a counter, set or
+//! map hides it.
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Crdt, Elements, Kind};
@@ -34,6 +35,7 @@ impl CrdtCommand<'_> {
         })
     }
 
+    /// Runs `DEL`, page by page. It leaves plain items, which do not exist for Redis clients.
     pub(super) async fn delete(&mut self) -> Result<Reply, Fault> {
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
@@ -50,6 +52,7 @@ impl CrdtCommand<'_> {
         Ok(Reply::Integer(self.has_written.into()))
     }
 
+    /// Deletes the counter, set or map of each of these kinds, and leaves a plain value.
     pub(super) async fn delete_kinds(&mut self, kinds: Vec<Kind>) -> Result<(), Fault> {
         for kind in kinds {
             self.kind = kind;

@@ -1,8 +1,10 @@
-//! Commands in a keyspace with siblings, where keys are strings, counters, sets and maps.
+//! Runs Redis commands in a keyspace with siblings, where keys are CRDTs: strings, counters, sets
+//! and maps. Such a keyspace has no *agreement*: nothing makes a command atomic.
 //!
-//! Each command becomes requests for [elements](Elements), which follow each other. So each has its
-//! own outcome, and every layer can tell an addition, which it must not retry, from the writes
-//! that it may. Only a pipeline sends programs there, and only to [read strings](reads_string).
+//! Elsewhere commands travel to a node as a *program*. Here each becomes requests for
+//! [elements](Elements), which follow each other. So each has its own outcome, and every layer can
+//! tell an addition, which it must not retry, from the writes that it may. Only a pipeline sends
+//! programs, and only to [read strings](reads_string).
 
 mod cursors;
 mod expiry;
@@ -64,6 +66,7 @@ struct CrdtCommand<'a> {
     /// The type that the command expects.
     kind: Kind,
     began: Instant,
+    /// Whether a request has taken effect, so that a later failure leaves the command partly done.
     has_written: bool,
 }
 
@@ -91,6 +94,7 @@ impl Keyspace<'_> {
             kind: match spec.group {
                 Group::Sets => Kind::Set,
                 Group::Hashes => Kind::Map,
+                // A string is stored as the bytes of a counter.
                 _ => Kind::Counter,
             },
             began: Instant::now(),
@@ -247,6 +251,7 @@ impl CrdtCommand<'_> {
         Ok(())
     }
 
+    /// Sends one request for the key, with retries where they are safe.
     async fn send(&mut self, action: Action) -> Result<Elements, Fault> {
         self.check_time()?;
 
@@ -264,7 +269,8 @@ impl CrdtCommand<'_> {
         Ok(response)
     }
 
-    /// Only linearizable keys remember a slot, so it is free again at once.
+    /// Returns a new idempotency key. It comes from a reusable *slot*, which only linearizable keys
+    /// remember, so the slot is free again at once.
     fn idempotency_key(&self) -> Bytes {
         let slots = &self.keyspace.front.slots;
         let ticket = slots.take();
@@ -274,7 +280,7 @@ impl CrdtCommand<'_> {
     }
 }
 
-/// Splits arguments, of which an element has `width`, into those of single requests.
+/// Splits the arguments into those of single requests. Each element has `width` arguments.
 fn batches(mut words: &[Bytes], width: usize) -> impl Iterator<Item = &[Bytes]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;

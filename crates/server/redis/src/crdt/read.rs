@@ -1,4 +1,5 @@
-//! Commands that read elements.
+//! The Redis commands that read the members of a set or the fields of a hash, in a keyspace with
+//! siblings. A long reply is read page by page, and encoded as it arrives.
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Element, Elements, Kind};
@@ -64,6 +65,7 @@ impl CrdtCommand<'_> {
             next = page.next;
         }
 
+        // In RESP, `~` begins a set, `%` a map, and `*` an array.
         let head = match (self.keyspace.protocol, self.kind, shown) {
             (Protocol::Resp3, Kind::Set, _) => format!("~{}", parts.count),
             (Protocol::Resp3, _, Shown::Both) => format!("%{}", parts.count / 2),
@@ -110,6 +112,7 @@ impl CrdtCommand<'_> {
         };
 
         let cursor = cursor.to_string();
+        // The reply is an array of two: the cursor, and the array of the parts.
         let head = format!("*2\r\n${}\r\n{cursor}\r\n*{}", cursor.len(), parts.count);
         Ok(parts.behind(head).await)
     }

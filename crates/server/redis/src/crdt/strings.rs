@@ -1,5 +1,6 @@
-//! Commands on a string, which is the bytes of a counter. A plain value, which other clients write,
-//! reads as a string too, but no `SET` replaces it.
+//! The Redis commands on a string, in a keyspace with siblings. A string is stored there as the
+//! bytes of a counter. A *plain* value, which clients of other protocols write, reads as a string
+//! too, but no `SET` replaces it.
 
 use bytes::Bytes;
 use dynamokv_api::Reason;
@@ -24,6 +25,7 @@ struct Assignment {
 }
 
 impl CrdtCommand<'_> {
+    /// Reads the string: that of the counter, or else the one plain value.
     async fn string(&mut self) -> Result<Option<Bytes>, Fault> {
         if let Some(counter) = self.element(&Bytes::new()).await? {
             let number = counter.number.map(|number| number.to_string().into());
@@ -77,6 +79,7 @@ impl CrdtCommand<'_> {
         Ok(parts.behind(format!("*{times}")).await)
     }
 
+    /// Runs `SET` or a variant of it. A key of another type is deleted first, which is not atomic.
     pub(super) async fn set(&mut self, command: &Command) -> Result<Reply, Fault> {
         let mut assignment = self.assignment(command)?;
         match self.assign(&assignment).await {
@@ -113,10 +116,12 @@ impl CrdtCommand<'_> {
         let placeholder = Entry::new(Bytes::new(), None, None);
         let if_present = self.rehearse(command, Some(placeholder));
         let if_missing = self.rehearse(command, None);
+        // Only the option `GET` returns the old value.
         if matches!(if_present.0, Reply::Bulk(_)) {
             return Err(self.keyspace.lacks_agreement("set ... get"));
         }
 
+        // No change of a present key means `NX`, and no change of a missing one `XX`.
         let (must_exist, (done, change), (skipped, _)) = match (&if_present.1, &if_missing.1) {
             (Change::None, _) => (Some(false), if_missing, if_present),
             (_, Change::None) => (Some(true), if_present, if_missing),

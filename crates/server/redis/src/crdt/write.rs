@@ -1,4 +1,5 @@
-//! Commands that change elements.
+//! The Redis commands that change counters, members of sets and fields of hashes, in a keyspace
+//! with siblings. A command with many arguments becomes several requests, and is not atomic.
 
 use bytes::Bytes;
 use dynamokv_api::Failure;
@@ -9,6 +10,8 @@ use super::{CrdtCommand, batches};
 use crate::fault::Fault;
 
 impl CrdtCommand<'_> {
+    /// Adds to the field `name`, or to the counter if that is empty, and replies with the new
+    /// number.
     pub(super) async fn add(&mut self, name: Bytes, amount: i64) -> Result<Reply, Fault> {
         let added = self.send(Action::Add { name, amount }).await?;
         let number = added.elements.first().and_then(|element| element.number);
@@ -19,6 +22,7 @@ impl CrdtCommand<'_> {
     pub(super) async fn put(&mut self, words: &[Bytes]) -> Result<Reply, Fault> {
         let width = if self.kind == Kind::Map { 2 } else { 1 };
         let values = words.chunks(width).filter_map(|words| words.get(1));
+        // All values are checked first, so that none is written if one is too long.
         self.keyspace.check_values(values)?;
 
         let entry = |words: &[Bytes]| {
