@@ -8,6 +8,10 @@
 //! The last way needs a keyspace that accepts it. Otherwise the transaction is refused while it is
 //! queued, since some libraries overlook an error of `EXEC`. A keyspace that keeps siblings has
 //! only the last way.
+//!
+//! A *program* is a list of commands on one key, which the store runs as one request. A *stamp*
+//! identifies the state of a key: `WATCH` keeps it, and the program of `EXEC` runs only if the key
+//! still has it.
 
 use bytes::Bytes;
 use dynamokv_redis_core::{Answer, Command, Program, Reply, Stamp};
@@ -25,14 +29,16 @@ use crate::{crdt, heavy, snapshot};
 /// The commands since `MULTI`.
 #[derive(Default)]
 pub(crate) struct Transaction {
-    /// An error is that of a script, which Redis reports only at `EXEC`.
+    /// The queued commands. An `Err` is the error of a script, which Redis reports only at `EXEC`.
     commands: Vec<Result<ParsedCommand, Reply>>,
     bytes: usize,
+    /// Whether a command was refused while it was queued, so that `EXEC` must fail.
     has_failed: bool,
     /// The error for all further commands, after one that Redis would have queued. A library may
     /// raise it without ending the transaction, and then take each `QUEUED` for a success.
     lasting_error: Option<Reply>,
-    /// Why it was discarded between two commands, which only `EXEC` can tell.
+    /// Why the memory budget has discarded it between two commands. The client learns that only
+    /// from `EXEC`.
     refusal: Option<dynamokv_serve::Error>,
     /// A key that it names or watches; the empty one only if there is no other.
     key: Option<Bytes>,
@@ -40,19 +46,22 @@ pub(crate) struct Transaction {
     has_other_keys: bool,
     /// Whether a command cannot be part of a snapshot.
     needs_steps: bool,
-    /// What the store has told of the keyspace, once there were several keys.
+    /// The store's answer to an empty program, which tells whether the keyspace has stamps and
+    /// accepts steps. It is fetched once the transaction has several keys.
     rules: Option<Answer>,
     /// Whether the keyspace keeps siblings, so that even one key goes step by step.
     has_only_steps: bool,
 }
 
+/// The state of a connection after `WATCH`. Only one key can be watched.
 pub(crate) enum Watch {
     Key {
         keyspace: String,
         key: Bytes,
         stamp: Stamp,
     },
-    /// A client that has not waited for the error must not run its transaction unguarded.
+    /// `WATCH` has failed. A client that has not waited for the error must not run its transaction
+    /// unguarded.
     Failed,
 }
 
@@ -69,7 +78,7 @@ impl Transaction {
         transaction
     }
 
-    /// The memory of the commands.
+    /// Returns the bytes of memory that the queued commands take.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -85,6 +94,7 @@ impl Transaction {
 
     /// Drops the queued commands after an error, so that `EXEC` fails.
     fn fail(&mut self, fault: &Fault) {
+        // These errors come from this store, where Redis would have queued the command.
         let is_ours = match fault {
             Fault::Reply(Reply::Error(text)) => text.starts_with(b"CROSSSLOT"),
             _ => true,
@@ -96,6 +106,7 @@ impl Transaction {
         };
     }
 
+    /// Checks a command and queues it.
     async fn add(&mut self, parsed: ParsedCommand, keyspace: Keyspace<'_>) -> Result<(), Fault> {
         let words = match &parsed {
             ParsedCommand::Own(Verb::Auth | Verb::Hello | Verb::Select, _) => {
@@ -153,6 +164,7 @@ impl Transaction {
         Ok(())
     }
 
+    /// Notes the keys of a command, which decide in which way the transaction can run.
     fn note_keys(&mut self, parsed: &ParsedCommand) {
         use Verb::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
         match parsed {
@@ -204,8 +216,8 @@ impl Transaction {
         self.rules.as_ref().is_some_and(|it| it.is_non_atomic)
     }
 
-    /// Runs the commands with keys atomically, and returns their replies; none if they must go step
-    /// by step. Returns `None` if the watched key has changed.
+    /// Runs the commands that have keys atomically, and returns their replies. The list is empty if
+    /// they must go step by step. Returns `None` if the watched key has changed.
     async fn run_atomically(
         &self,
         keyspace: Keyspace<'_>,
@@ -234,6 +246,7 @@ impl Transaction {
 }
 
 impl Client<'_> {
+    /// Runs `WATCH`. Watching the same key again keeps its first stamp.
     pub(crate) async fn begin_watch(
         &mut self,
         keys: &[Bytes],
@@ -313,6 +326,7 @@ impl Client<'_> {
         Ok(Reply::status("QUEUED"))
     }
 
+    /// Runs `EXEC`, and returns the encoded array of replies.
     async fn execute(&mut self, transaction: Transaction) -> Result<Bytes, Fault> {
         let watch = self.watch.take();
         if let Some(error) = &transaction.refusal {
@@ -332,6 +346,8 @@ impl Client<'_> {
             return Ok(Reply::NullArray.encoded(self.protocol));
         };
 
+        // Collect the replies in order. The commands that have not run atomically run now, one by
+        // one. The charge counts the growing reply against the memory budget.
         let mut out = format!("*{}\r\n", transaction.commands.len()).into_bytes();
         out.reserve_exact(decided.iter().map(Bytes::len).sum());
         let mut charge = keyspace.account.charge(Purpose::Reply);

@@ -24,7 +24,7 @@ use crate::keyspace::Keyspace;
 use crate::step::{State, Step, length};
 use crate::width::{STEPS_MAX, Width};
 
-/// Fewer reads take no more round trips one by one.
+/// Least number of reads for a round. Its two passes cost as much as two reads one by one.
 const READS_MIN: usize = 3;
 /// A round is slow if it takes more than the timeout divided by this.
 const ROUNDS_PER_TIMEOUT: u32 = 8;
@@ -46,7 +46,7 @@ impl Window {
         }
     }
 
-    /// The number of steps that it takes from the connection.
+    /// Returns how many steps to read ahead from the connection.
     pub(crate) fn capacity(&self) -> usize {
         match self.creates_keys {
             true => STEPS_MAX,
@@ -89,6 +89,8 @@ impl Window {
     /// Runs a round. Returns `false` if the first step should run alone instead.
     pub(crate) async fn run_round(&mut self, keyspace: &Keyspace<'_>) -> bool {
         let front = keyspace.front;
+        // All connections share one limit of overlapping requests. The first step of a round does
+        // not count against it.
         let shared = front.overlapping.usage();
         let width = self.width.steps().min(1 + shared.max - shared.in_use);
         let mut round = choose(
@@ -114,6 +116,7 @@ impl Window {
         validate(keyspace, &mut round).await;
 
         let is_quick = began.elapsed() <= front.config.timeout / ROUNDS_PER_TIMEOUT;
+        // The sum is `None` if any step has failed or is not done yet.
         let lengths = round.iter().map(|step| match &step.state {
             State::Done(Ok(replies)) => Some(length(replies)),
             _ => None,

@@ -1,5 +1,7 @@
 //! The acceptor of CASPaxos: a [`Slot`] for each key and a [`VoterState`] for each partition, on
-//! disk.
+//! disk. A *slot* is this node's promise and accepted value for one key. The voter state says
+//! whether its votes count, and has the *generation* of each owner: a number that the owner raises
+//! when it begins to catch up, which voids its earlier votes.
 //!
 //! Paxos is safe only if an acceptor remembers what it has promised and accepted. So in each
 //! partition this node is one of these:
@@ -14,6 +16,8 @@
 //! Invariant: a voter never goes back on a promise. The batch that deletes a record also makes the
 //! node a learner, or raises the *floor*, which is the promise for all keys without a record. The
 //! exception is [`Acceptor::delete_damaged`], for records that no other owner could restore.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 mod copies;
 mod listing;
@@ -55,19 +59,23 @@ const STRIPES: usize = 256;
 pub struct Acceptor {
     store: Arc<ObjectStore>,
     era: AtomicU64,
+    /// The number of demotions since the opening. A promotion is refused if it has changed during
+    /// the catch-up.
     losses: AtomicU64,
     keeps_damaged: AtomicBool,
     stripes: Vec<Mutex<BTreeMap<PartitionId, Partition>>>,
 }
 
+/// What the acceptor keeps in memory of one partition.
 #[derive(Default)]
 struct Partition {
     saved: SavedVoterState,
-    /// Of the saved voter state.
+    /// The hash of the generations in `saved`, which is part of the digest of each vote.
     generations: GenerationsHash,
     /// The last write since the opening.
     written: Option<WriteSeq>,
-    /// `None` until it is needed, and after a loss or a failed write.
+    /// The digest and the indexes of its registers. `None` until it is needed, and after a loss or
+    /// a failed write.
     summary: Option<Summary>,
     /// The number of registers that were [forgotten](Acceptor::forget) since the opening.
     forgotten: u64,
@@ -84,7 +92,8 @@ pub(crate) struct SavedVoterState {
 }
 
 impl SavedVoterState {
-    /// Earlier releases mark no loss. There, a generation shows that the node has voted before.
+    /// Returns whether this node is a learner that has lost no vote in the partition. Earlier
+    /// releases mark no loss; there, a generation shows that the node has voted before.
     fn is_newcomer(&self, me: NodeId) -> bool {
         let is_untouched = self.era == 0 && self.voter_state.generation(me) == 0;
         !self.voter_state.is_voter && (self.era == ERA_OF_NEWCOMER || is_untouched)
@@ -95,7 +104,7 @@ impl SavedVoterState {
 struct Replaced {
     version: u64,
     bytes: usize,
-    /// Without its key.
+    /// Its ballots and times. The key is left empty.
     listed: Listed,
 }
 
@@ -339,6 +348,7 @@ impl Acceptor {
             let id = PartitionId(theirs.partition);
             self.locked(id, |partition| {
                 let mut saved = partition.saved.clone();
+                // The sender knows a later generation of this node, so this node has lost data.
                 if theirs.generation(self.me()) > saved.voter_state.generation(self.me()) {
                     saved.era = ERA_AFTER_LOSS;
                 }
@@ -472,6 +482,7 @@ impl Acceptor {
         Ok((Slot::vacant(floor), false))
     }
 
+    /// Stores a slot, and updates the summary of its partition. Not synced.
     fn write_slot(
         &self,
         partition: &mut Partition,

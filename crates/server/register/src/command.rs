@@ -1,7 +1,9 @@
 //! The [`Command`] that a proposer runs on a register, and the [`Outcome`] that it answers.
 //!
 //! A *slot* here identifies a sequence of writes of one caller. The register keeps the last answer
-//! of each slot, so that a retry is not applied again.
+//! of each slot, its *receipt*, so that a retry is not applied again. A *plain* idempotency key is
+//! a slot with only one write. To *settle* a write of unknown outcome is to fetch its answer, or
+//! else to make sure that it is never applied.
 
 use bytes::Bytes;
 use prost::{Enumeration, Message};
@@ -21,7 +23,7 @@ pub struct Command {
     /// Rises with each write of the slot; 0 if the slot has only one.
     #[prost(uint64, tag = "3")]
     pub number: u64,
-    /// The same in all attempts, and different for other writes.
+    /// Identifies the write: it is the same in all its attempts, and different for other writes.
     #[prost(fixed64, tag = "4")]
     pub id: u64,
     /// No attempt was sent before this time, in milliseconds since the Unix epoch.
@@ -110,7 +112,8 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Returns whether it tells only of this proposer, and nothing of the register.
+    /// Returns whether the verdict is due to this proposer and not to the register, so that another
+    /// proposer may succeed.
     pub fn is_of_proposer(self) -> bool {
         matches!(
             self,

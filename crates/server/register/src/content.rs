@@ -1,4 +1,5 @@
-//! A register with its lease and its receipts.
+//! A register with its lease and its receipts. The *lease* is the ttl on the clock of the process
+//! that has granted it. The *receipts* are the answers that are kept for retries.
 //!
 //! [`Register`] has no fields for these, so owners store and send them *packed* into its body,
 //! together with the value. Version, media type and times stay in their fields.
@@ -15,6 +16,7 @@ const PACKED: u64 = u64::MAX;
 /// The first byte of the field [`Packed::value`].
 const VALUE_TAG: u8 = 0x0a;
 
+/// The body of a packed register.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Packed {
     #[prost(bytes = "bytes", optional, tag = "1")]
@@ -35,7 +37,8 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    /// `first_receipts` returns the receipts of a register that is not packed.
+    /// Splits a stored register into its parts. `first_receipts` returns the receipts of a register
+    /// that is not packed.
     pub(crate) fn unpack(
         mut register: Register,
         first_receipts: impl FnOnce(&Register) -> Receipts,

@@ -1,8 +1,10 @@
 //! Reduces a vote to a 64-bit hash, its *digest*, so that owners can compare votes without sending
 //! values.
 //!
-//! The digest covers the accepted ballot and the generations in the [`VoterState`]. Only an owner
-//! whose votes count towards a majority gives one.
+//! The digest covers the accepted ballot and the generations in the [`VoterState`]. An owner raises
+//! its *generation* when it may have lost data, which voids its earlier votes. Only a *proven
+//! voter* gives a digest: an owner that has caught up since its start, so that its votes count
+//! towards a majority.
 
 use std::num::NonZeroU64;
 
@@ -85,6 +87,7 @@ impl GenerationsHash {
         Self(numbers.fold(0, mix))
     }
 
+    /// Returns the digest of a vote for the ballot `accepted`.
     fn with(self, accepted: u64) -> Option<NonZeroU64> {
         NonZeroU64::new(mix(self.0, accepted))
     }

@@ -5,6 +5,8 @@
 //!   or a whole ttl after it first saw the lease, whichever comes first.
 //!
 //! Invariant: a lease may end late, but never early, or two clients would hold one lock.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use dynamokv_storage::planted;
 use prost::Message;
@@ -25,7 +27,7 @@ pub struct Now {
     pub process: u64,
     /// Microseconds on the monotonic clock of this process.
     pub monotonic_us: u64,
-    /// For how long a register keeps an answer.
+    /// The idempotency window: for how long a caller may retry a write.
     pub window_ms: u64,
 }
 
@@ -70,8 +72,8 @@ impl Lease {
     }
 }
 
-/// Since when this process has known the lease of a key. A whole ttl later it is over, whatever the
-/// time of day is.
+/// Remembers since when this process has known the lease of a key. A whole ttl later the lease is
+/// over, whatever the time of day is.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Watch(Option<Sighting>);
 
@@ -91,8 +93,8 @@ pub(crate) enum LeaseState {
 }
 
 impl Watch {
-    /// Returns the state of a value's lease. A value that was written without receipts has no
-    /// `lease`, and ends only by the time of day.
+    /// Returns the state of a value's lease. A value from a register that is not packed (see
+    /// `content`) has no `lease`, and ends only by the time of day.
     pub(crate) fn lease_state(
         &mut self,
         expires_ms: u64,

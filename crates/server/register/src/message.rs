@@ -1,4 +1,8 @@
 //! Messages to an acceptor, and its answers. Keys are [encoded](dynamokv_storage::ObjectKey::encode).
+//!
+//! The *slot* of a key is an owner's promise and accepted value for it. The *voter state* of a
+//! partition says whether the owner's votes count. *Splices* are the differences between two
+//! values, which are sent instead of a large value.
 
 use bytes::Bytes;
 use dynamokv_storage::Splices;
@@ -6,7 +10,7 @@ use prost::{Message, Oneof};
 
 use crate::{Register, Slot, VoterState};
 
-/// Limits of a page: its registers, and their keys.
+/// Limits of a page of a scan: the number of its registers, and the bytes of their keys.
 pub(crate) const PAGE_ITEMS: usize = 512;
 pub(crate) const PAGE_KEY_BYTES: usize = 128 << 10;
 
@@ -89,7 +93,7 @@ pub struct Scan {
 /// Deleted registers that all owners have at the same ballot.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Forget {
-    /// One that has promised or accepted another ballot since is kept.
+    /// The registers to remove. One that has promised or accepted another ballot since is kept.
     #[prost(message, repeated, tag = "1")]
     pub registers: Vec<Listed>,
 }
@@ -106,7 +110,7 @@ pub struct Listed {
     /// See [`Slot::accepted`].
     #[prost(uint64, tag = "3")]
     pub accepted: u64,
-    /// If the key does not exist: see [`Register::time_ms`].
+    /// The [`Register::time_ms`] of a register without a value; `None` if it has a value.
     #[prost(uint64, optional, tag = "4")]
     pub deleted_ms: Option<u64>,
     /// See [`Register::expires_ms`].

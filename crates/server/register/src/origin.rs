@@ -19,6 +19,7 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
+    /// Returns `None` if the register remembers no copy.
     pub(crate) fn of(register: &Register) -> Option<Self> {
         let entry = |id| register.recent.iter().find(|write| write.id == id);
         Some(Self {
@@ -37,6 +38,7 @@ impl Origin {
         }
     }
 
+    /// Returns whether this is one of the two reserved entries, and not a real write.
     pub(crate) fn is_entry(write: &RecentWrite) -> bool {
         matches!(write.id, SOURCE_ID | COPY_ID)
     }

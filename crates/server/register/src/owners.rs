@@ -1,9 +1,10 @@
 //! Which votes are a quorum, and which value they report.
 //!
-//! A quorum has, in each deciding ring, a majority of proven voters (see [`VoterState`]), or else
-//! all owners that are not removed. A ring that is being filled needs the same, but there learners
-//! count. A vote does not count as a voter's if another vote knows a later generation of its
-//! sender, which may have lost its disk after voting.
+//! A quorum has, in each deciding ring, a majority of *proven voters*, which have caught up since
+//! their start (see [`VoterState`]), or else all owners that are not removed. A ring that is being
+//! filled needs the same, but there *learners* count too, which may lack data. A vote does not
+//! count as a voter's if another vote knows a later *generation* of its sender: an owner raises
+//! that number when it may have lost its disk.
 //!
 //! Outside a membership change there is one ring, which is *deciding*. During a change, the next
 //! ring is first *filling*: its owners may still lack values. It is deciding once reads have moved
@@ -11,6 +12,8 @@
 //!
 //! Invariant: any two quorums share an owner that remembers its vote, unless a majority has lost
 //! its disks. So the votes of phase 1 include the last value that was chosen.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use dynamokv_ring::NodeId;
 use dynamokv_storage::planted;
@@ -24,7 +27,7 @@ pub struct Vote {
     pub node: NodeId,
     /// Its voter state in the partition.
     pub voter_state: VoterState,
-    /// Its slot of the key.
+    /// Its promise and its accepted value for the key.
     pub slot: Slot,
 }
 
@@ -117,7 +120,8 @@ impl Owners {
     /// whose delete the others have forgotten, and would revive it. So an owner is ignored if those
     /// with more recent disks are at least half of each ring, and so intersect every majority.
     pub fn latest<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
-        // Find the highest rank that half of the owners reach.
+        // Find the highest rank that half of the owners reach. The rank orders owners by how recent
+        // their disks are known to be.
         let meet_every_majority = |rank: &u64| {
             let reaches = |voter_state: &VoterState| voter_state.rank() >= Some(*rank);
             self.deciding.iter().all(|ring| {
@@ -130,7 +134,8 @@ impl Owners {
         let ranks = votes.iter().filter_map(|vote| vote.voter_state.rank());
         let lowest = ranks.filter(meet_every_majority).max();
 
-        // Among vacant slots, the horizon prefers the one with the highest floor.
+        // Slots without a record all have the ballot 0. Their `horizon` is the promise for all such
+        // keys of the partition, and the highest one wins.
         let heard = votes
             .iter()
             .filter(|vote| vote.voter_state.rank() >= lowest);

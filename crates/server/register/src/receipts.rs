@@ -5,10 +5,15 @@
 //! answer of each slot as part of its value, so every proposer finds it. Receipts are forgotten
 //! after two idempotency windows, or when there are too many; the register notes up to which time.
 //!
+//! The *window* is the time for which a caller may retry. A *settlement* is a retry that fetches
+//! the answer of a write, or else keeps the write from ever being applied.
+//!
 //! Invariant: an attempt that is known to be a retry, or that a retry has overtaken, is never
 //! applied a second time. If its receipt may have been forgotten, its outcome is unknown.
 //! A write with a plain key may come again without saying so, and its receipt is never evicted
 //! within the window.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use bytes::Bytes;
 use dynamokv_storage::planted;
@@ -16,6 +21,7 @@ use prost::Message;
 
 use crate::{Command, Now, Outcome, Verdict};
 
+/// Number of receipts that a register keeps, besides those that must stay.
 const SLOTS_MAX: usize = 1_024;
 /// Greatest number of writes with plain idempotency keys that a register takes within one window.
 pub const NAMED_RECEIPTS_MAX: usize = 1_024;
@@ -27,6 +33,7 @@ const LONG_BYTES_MAX: usize = 64 << 10;
 /// nothing is forgotten early, until [`Receipts::age`] replaces it.
 pub(crate) const UNDATED: u64 = u64::MAX;
 
+/// The receipts of one register.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Receipts {
     /// Oldest first.
@@ -35,11 +42,12 @@ pub(crate) struct Receipts {
     /// No answer after this time was forgotten; 0 if none was.
     #[prost(uint64, tag = "2")]
     forgotten_ms: u64,
-    /// Likewise, of the writes that were retried: their first attempts may still arrive.
+    /// The same time for the writes that were retried, whose first attempts may still arrive.
     #[prost(uint64, tag = "3")]
     forgotten_retry_ms: u64,
 }
 
+/// The answer to the last write of one slot.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Receipt {
     #[prost(fixed64, tag = "1")]
@@ -103,6 +111,7 @@ impl Receipts {
         }
     }
 
+    /// Notes that answers up to `until_ms` may have been forgotten.
     fn forget(&mut self, until_ms: u64, is_repeated: bool) {
         self.forgotten_ms = self.forgotten_ms.max(until_ms);
         if is_repeated {

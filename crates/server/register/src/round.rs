@@ -11,6 +11,8 @@
 //!
 //! Invariant: each write gets a version that is at least the ballot, and above all earlier versions
 //! of the key. Its receipt is part of the same value, so both are chosen or neither.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use bytes::Bytes;
 use dynamokv_storage::planted;
@@ -81,6 +83,7 @@ impl Round {
         // it stays for as long as their receipts would.
         content.receipts.age(&now);
         if content.receipts.has_outlasted_retries(&now) {
+            // Only the entries that mark a restored value stay.
             register.recent.retain(Origin::is_entry);
         }
 
@@ -144,7 +147,7 @@ impl Round {
             return known;
         }
 
-        // A late attempt may have outlasted the receipt of another one.
+        // An attempt after its deadline is refused: the receipt of an earlier one may be gone.
         if (1..=self.now.ms).contains(&command.deadline_ms) {
             return Outcome::new(Verdict::TooLate, 0);
         }
@@ -246,6 +249,7 @@ impl Round {
         self.write(update)
     }
 
+    /// Writes an old value with its times, and with a version above its old one.
     fn restore(&mut self, old: Register, answer: Bytes) -> Outcome {
         self.write(Update {
             value: Some(NewValue {
@@ -262,6 +266,7 @@ impl Round {
         })
     }
 
+    /// As `restore`, and remembers which version was copied.
     fn copy(&mut self, old: Register, answer: Bytes) -> Outcome {
         let source_version = old.version;
         let outcome = self.restore(old, answer);

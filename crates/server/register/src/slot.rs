@@ -1,10 +1,15 @@
-//! The value of a register, and one owner's promise and vote for it.
+//! The value of a register, and one owner's promise and vote for it, which are its *slot*.
 //!
 //! These are the acceptor's rules of Paxos. In phase 1 an owner promises a ballot if it is above
 //! all that it has promised. In phase 2 it accepts a value unless it has promised a higher ballot.
 //!
+//! The *floor* of a partition is the promise for all its keys that have no record. A *receipt* is
+//! an answer that the register keeps for retries; see `receipts`.
+//!
 //! Invariant: an owner promises each ballot once, so at most one proposer gets a quorum for it.
 //! That is why a ballot can be a plain number, without the id of its proposer.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use bytes::Bytes;
 use dynamokv_storage::{Splices, planted};
@@ -34,7 +39,8 @@ pub struct Register {
     /// The last writes from before the first receipt, oldest first. Their retries find them here.
     #[prost(message, repeated, tag = "6")]
     pub recent: Vec<RecentWrite>,
-    /// Every write with a greater version is in `recent`.
+    /// Every write with a greater version is in `recent`. `u64::MAX` marks a register whose body
+    /// also has its lease and its receipts; see `content`.
     #[prost(uint64, tag = "7")]
     pub horizon: u64,
 }
@@ -137,6 +143,7 @@ impl Slot {
         Some(self.accept(proposal.ballot, &register))
     }
 
+    /// Returns the slot without its value, as a scan lists it.
     pub(crate) fn listed(&self, key: Bytes) -> Listed {
         let register = &self.register;
         Listed {

@@ -1,4 +1,5 @@
-//! What an owner knows of the registers of a partition without reading them.
+//! The *summary*: what an owner keeps in memory about the registers of a partition, so that it can
+//! compare them with other owners, count them and find expired ones without reading the disk.
 //!
 //! The digest is the XOR of a hash of each key with its ballots, so a write updates it in constant
 //! time. Two indexes by time have the registers that expire, and those that are deleted. For each
@@ -33,7 +34,7 @@ pub struct Present {
     pub keys: u64,
     /// Equal for owners that have accepted the same ballots for them.
     pub hash: u64,
-    /// The records that the acceptor had to read to tell.
+    /// The number of records that the acceptor had to read for this answer.
     pub records_read: usize,
 }
 
@@ -59,6 +60,7 @@ struct SlotBallots {
     accepted: u64,
 }
 
+/// The summary of one partition. The acceptor updates it with each write.
 #[derive(Default)]
 pub(crate) struct Summary {
     digest: u64,
@@ -87,6 +89,7 @@ impl Summary {
         }
     }
 
+    /// Adds a register that has a value to the count of its keyspace (1), or takes it out (-1).
     fn count(&mut self, listed: &Listed, by: i64) {
         let Some(keyspace) = keyspace_in(&listed.key).filter(|_| listed.deleted_ms.is_none())
         else {
@@ -109,6 +112,7 @@ impl Summary {
         let name = keyspace.stored_name();
         let mut present = self.present.get(name).copied().unwrap_or_default();
 
+        // Take out the values that have expired, but are not deleted yet.
         for (TimedKey { ms, key }, ballots) in &self.expiring {
             if *ms > now_ms? {
                 break;
@@ -174,6 +178,7 @@ fn page(index: &Index, until_ms: u64) -> impl Iterator<Item = (&TimedKey, &SlotB
     due.take(PAGE_ITEMS)
 }
 
+/// Folds a number into a hash.
 pub(crate) fn mix(digest: u64, number: u64) -> u64 {
     xxh3_64_with_seed(&number.to_le_bytes(), digest)
 }

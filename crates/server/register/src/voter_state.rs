@@ -27,8 +27,8 @@ pub struct VoterState {
     /// For each node id, a number that grows whenever that node begins to catch up.
     #[prost(btree_map = "fixed64, uint64", tag = "4")]
     pub generations: BTreeMap<u64, u64>,
-    /// The floor that its disk had at its start, until it has caught up. It is *unproven* for so
-    /// long: the disk may be an old copy.
+    /// The floor that its disk had at its start; `None` once it has caught up. Until then the owner
+    /// is *unproven*: its disk may be an old copy.
     #[prost(uint64, optional, tag = "5")]
     pub unproven_floor: Option<u64>,
 }

@@ -23,6 +23,7 @@ pub fn flags<T: Settings>(command: Command) -> Command {
     let schema = Schema::of::<T>();
     let mut section = None;
     let flags = schema.settings().iter().map(|setting| {
+        // Only the first setting of a section names it.
         section = setting.section.clone().or(section.take());
         match &section {
             Some(section) => flag(setting).help_heading(section),
@@ -62,6 +63,7 @@ pub fn load<T: Settings>(matches: &ArgMatches) -> Result<Loaded<T>, Error> {
         .environment(|variable| std::env::var(variable).ok())?
         .flags(|key| {
             let texts = matches.get_many::<String>(key)?;
+            // A flag that is given several times makes one list.
             Some(texts.cloned().collect::<Vec<_>>().join(","))
         })?
         .resolve()

@@ -1,4 +1,5 @@
-//! The types of settings, with their limits.
+//! The types of settings, with their limits. A [`Kind`] is derived from the JSON schema of a field,
+//! and parses and checks the values that files, variables and flags give for it.
 
 use std::fmt;
 
@@ -160,6 +161,7 @@ impl Kind {
     }
 }
 
+/// Removes the blanks and quotes around an item of a list.
 fn bare_item(item: Value) -> Value {
     match item {
         Value::String(text) => bare(&text).into(),
@@ -200,7 +202,8 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Optional words are `anyOf` the words and `null`.
+/// Returns the schema of an optional choice without its `null`: it is `anyOf` the words and `null`.
+/// Other properties are returned as they are.
 fn present(property: &Json) -> &Json {
     let variants = property.get("anyOf").and_then(Json::as_array);
     let is_null = |variant: &&Json| type_of(variant) == Some("null");
@@ -211,7 +214,7 @@ fn present(property: &Json) -> &Json {
     present.next().unwrap_or(property)
 }
 
-/// Optional settings have `null` as a second type.
+/// Returns the JSON type of a property, without the `null` that an optional setting has too.
 fn type_of(property: &Json) -> Option<&str> {
     match property.get("type")? {
         Json::String(name) => Some(name),
@@ -223,7 +226,8 @@ fn type_of(property: &Json) -> Option<&str> {
     }
 }
 
-/// Words with descriptions are encoded as `oneOf`, others as `enum`.
+/// Returns the allowed words of a property. Those with descriptions are encoded as `oneOf`, others
+/// as `enum`.
 fn choices(property: &Json) -> Option<Vec<Choice>> {
     let word = |word: &Json, meaning: Option<&Json>| {
         Some(Choice {
@@ -239,7 +243,7 @@ fn choices(property: &Json) -> Option<Vec<Choice>> {
     variants.iter().map(choice).collect()
 }
 
-/// TOML numbers are limited to `i64`.
+/// Returns the limit `name` of a property, clamped to `i64` as the numbers of TOML are.
 fn bound(property: &Json, name: &str) -> Option<i64> {
     let bound = property.get(name)?;
     bound

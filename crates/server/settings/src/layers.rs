@@ -38,6 +38,7 @@ impl Layers {
     /// # Errors
     /// Invalid TOML, an unknown key, or an invalid value.
     pub fn file(mut self, path: &Path, text: &str) -> Result<Self, Error> {
+        // Some editors begin a file with a byte order mark.
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let syntax = |error: toml::de::Error| {
             let line = line_at(text, error.span().unwrap_or_default().start);
@@ -47,6 +48,7 @@ impl Layers {
             }
         };
         let table: Table = toml::from_str(text).map_err(syntax)?;
+        // `Table` has no positions, so a second parse finds the line of each key.
         let spans = DeTable::parse(text).map_err(syntax)?;
         let line_of: BTreeMap<&str, usize> = spans
             .get_ref()
@@ -105,6 +107,7 @@ impl Layers {
         })
     }
 
+    /// Adds a layer whose values are texts, which `text_of` returns with their origins.
     fn texts(
         mut self,
         text_of: impl Fn(&Setting) -> Option<(String, Origin)>,

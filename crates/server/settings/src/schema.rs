@@ -139,7 +139,8 @@ impl Setting {
             .map_err(|reason| self.invalid(reason))
     }
 
-    /// Returns the error for a `reason` that quotes the value.
+    /// Returns the error for a `reason` that quotes the value. For a secret, it names only the
+    /// limits.
     pub(crate) fn invalid(&self, reason: String) -> Invalid {
         match self.is_secret {
             true => Invalid::new(&self.key, format!("must be {}", self.kind)),

@@ -9,6 +9,8 @@
 //!
 //! Invariant: a copy lowers no ballot of a record, and follows no delete that was forgotten while
 //! the copy was on its way.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use dynamokv_ring::{PartitionId, Placement};
 use dynamokv_storage::planted;
@@ -23,7 +25,7 @@ pub struct ExpectedCopy {
     partition: PartitionId,
     accepted: u64,
     promised: u64,
-    /// That of the partition, before the copy was requested.
+    /// The partition's count of forgotten registers, from before the copy was requested.
     forgotten: u64,
 }
 
@@ -65,6 +67,7 @@ impl Acceptor {
         expected: ExpectedCopy,
         admit: impl FnOnce() -> Result<(), E>,
     ) -> Result<Option<Slot>, E> {
+        // Only the ballots that the votes have shown are known to be chosen.
         let is_same = (copy.accepted, copy.promised) == (expected.accepted, expected.promised);
         if !is_same && !planted::is("copy-not-compared") {
             return Ok(None);
@@ -74,6 +77,8 @@ impl Acceptor {
             let (own, is_stored) = self.slot(partition, key)?;
             admit()?;
 
+            // A register that was forgotten meanwhile may be this one, and the copy would revive
+            // it.
             let may_revive =
                 partition.forgotten != expected.forgotten && !planted::is("copy-revives-delete");
             if may_revive || !is_learner(partition) || own.accepted >= copy.accepted {

@@ -1,4 +1,8 @@
 //! Reads many registers of the acceptor: in pages, or by the [`Summary`] of a partition.
+//!
+//! A *register* is a linearizable key, and its *slot* is this node's promise and accepted value for
+//! it. The summary keeps a digest, counts and expiry times in memory. To *demote* the node is to
+//! stop its votes from counting until it has caught up with the other owners.
 
 use std::ops::ControlFlow;
 
@@ -82,15 +86,17 @@ impl Acceptor {
                 }
             })?;
 
+            // A visit that met damaged records has deleted them, so the page is read again.
             if !was_damaged {
                 return Ok((records, more));
             }
         }
     }
 
-    /// Returns the digest of a partition; `None` if it has a damaged record. With `due_ms`, also the
-    /// registers that have expired by the first time or were deleted by the second. Only the first
-    /// call after the opening, a loss or reported damage reads the registers.
+    /// Returns the digest of a partition; `None` if it has a damaged record. With `due_ms`, it also
+    /// lists the registers that have expired by the first of the two times, and those that were
+    /// deleted by the second. Only the first call after the opening, a loss or reported damage
+    /// reads the registers.
     pub fn outline(
         &self,
         ring: &dyn Placement,
@@ -160,7 +166,8 @@ impl Acceptor {
         Ok(records)
     }
 
-    /// Visits registers, and returns the first damaged ones that are not kept.
+    /// Visits registers. Unless damaged records are kept, it stops at the first ones, and returns
+    /// the index of their range and the span of keys that they cover.
     fn walk(
         &self,
         ranges: impl IntoIterator<Item = TokenRange>,

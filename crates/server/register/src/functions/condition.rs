@@ -1,3 +1,5 @@
+//! The register function for compare-and-set: it wraps another function in a check of the version.
+
 use prost::Message;
 
 use super::{Call, Effect, Function, refuse};

@@ -1,3 +1,6 @@
+//! The register function that adds to a number. The proposer runs it on the present value, so
+//! concurrent increments are not lost.
+
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;

@@ -1,4 +1,5 @@
-//! Writes as functions of the value. The proposer runs them, between its two phases.
+//! The operations on a register (a linearizable key), as functions of its value. The proposer runs
+//! them between the two phases of CASPaxos.
 //!
 //! A function is a message, its argument, that implements [`Function`]. A new one is a file here and
 //! its name in the list below.
@@ -28,6 +29,7 @@ use crate::{Register, Verdict};
 /// Runs calls by their names; see [`Round::apply_with`](crate::Round::apply_with).
 pub type Functions<'a> = dyn FnMut(&Call, &Register) -> Effect + 'a;
 
+/// Decodes the argument of a function and applies it. Returns `None` if it cannot be decoded.
 type Implementation = fn(Bytes, &Register) -> Option<Effect>;
 
 const KNOWN: &[(&str, Implementation)] = &[
@@ -98,7 +100,7 @@ pub enum Effect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Ttl {
-    /// When the one before it does.
+    /// When the value that it replaces would have expired.
     Keep,
     /// Never.
     Never,
@@ -109,7 +111,7 @@ pub enum Ttl {
 }
 
 impl Ttl {
-    /// In an argument, 0 means never.
+    /// Converts the ttl in a function's argument, where 0 means never.
     fn of(ms: u64) -> Self {
         if ms == 0 {
             Self::Never

@@ -1,3 +1,5 @@
+//! The register function that writes or deletes the value of a linearizable key.
+
 use bytes::Bytes;
 use prost::Message;
 

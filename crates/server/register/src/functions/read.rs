@@ -1,3 +1,5 @@
+//! The register function that reads a linearizable key within a round of CASPaxos.
+
 use prost::Message;
 
 use super::{Effect, Function};
@@ -12,6 +14,7 @@ impl Function for Read {
     const NAME: &'static str = "read";
 
     fn apply(&self, found: &Register) -> Effect {
+        // `recent` is the register's own bookkeeping, and no part of the value.
         let register = Register {
             recent: Vec::new(),
             ..found.clone()

@@ -1,3 +1,10 @@
+//! The register function that brings back an old value, as from a backup, while clients may be
+//! using the key.
+//!
+//! A value with an expiry may be a *lease*: a client may hold a lock by it. A *copy* is a value
+//! whose version in the backup the register remembers, as its `Origin`. So a later restore can tell
+//! it from a client's write.
+
 use bytes::Bytes;
 use prost::Message;
 
@@ -78,6 +85,7 @@ impl Function for Recover {
         }
 
         let old = &self.restore.old;
+        // The key is unchanged since its last copy, and that copy is older than this value.
         let is_outdated = |origin: Origin| {
             origin.copy_version == found.version && origin.source_version < old.version
         };

@@ -1,3 +1,5 @@
+//! The register function that writes back an old value, as from a backup.
+
 use bytes::Bytes;
 use prost::Message;
 
@@ -9,7 +11,7 @@ use crate::Register;
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]
 pub struct Restore {
-    /// The value. A time of 0 means that of the round.
+    /// The value to write. If its `time_ms` is 0, it gets the time of the write.
     #[prost(message, required, tag = "1")]
     pub old: Register,
     /// Whether a key that has a value keeps it.
@@ -20,7 +22,7 @@ pub struct Restore {
 impl Restore {
     /// The answer if the key stays as it is.
     pub const UNCHANGED: Bytes = Bytes::from_static(b"unchanged");
-    /// The answer if another value was replaced. That for a new key is empty.
+    /// The answer if another value was replaced. The answer for a key without a value is empty.
     pub const REPLACED: Bytes = Bytes::from_static(b"replaced");
 }
 
@@ -29,6 +31,7 @@ impl Function for Restore {
 
     fn apply(&self, found: &Register) -> Effect {
         let old = &self.old;
+        // A restore that is repeated finds its own result, and makes no new version.
         let is_restored = (&found.body, &found.content_type) == (&old.body, &old.content_type)
             && found.expires_ms == old.expires_ms
             && found.version >= old.version;

@@ -1,3 +1,6 @@
+//! The register function that *settles* a write: afterwards the write is known to be applied, or
+//! can never be applied.
+
 use prost::Message;
 
 use super::{Effect, Function, refuse};

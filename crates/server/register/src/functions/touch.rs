@@ -1,3 +1,5 @@
+//! The register function that renews the ttl of a value, as the holder of a lock does.
+
 use prost::Message;
 
 use super::{Effect, Function, Ttl, refuse};
