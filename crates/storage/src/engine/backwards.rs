@@ -10,15 +10,15 @@ use crate::{Error, Result};
 
 type Entry = Result<(Bytes, Bytes)>;
 
-/// The entries of a range, descending. Each pass over the range keeps the last entries, up to these
-/// limits; the next pass ends before them.
+/// The entries of a range, descending. Each *pass* reads the range forwards and keeps its last
+/// entries, up to `PASS_ENTRIES` and `PASS_BYTES`. The next pass ends before them.
 pub(super) struct Backwards<'a, S: ?Sized> {
     snapshot: &'a S,
     family: Family,
     start: Bound<Bytes>,
     /// `None` when the range is exhausted.
     end: Option<Bound<Bytes>>,
-    /// Ascending.
+    /// The entries of the last pass that were not returned yet, ascending.
     last: VecDeque<Entry>,
 }
 
@@ -51,7 +51,7 @@ impl<'a, S: Snapshot + ?Sized> Backwards<'a, S> {
             while self.last.len() > PASS_ENTRIES || bytes > PASS_BYTES && self.last.len() > 1 {
                 let before = self.last.pop_front();
                 bytes -= before.as_ref().map_or(0, size);
-                // The entries before the buffered ones are read in the next pass.
+                // The dropped entries need another pass. Its real end is set below.
                 self.end = Some(Bound::Unbounded);
             }
         }
@@ -78,6 +78,7 @@ impl<S: Snapshot + ?Sized> Iterator for Backwards<'_, S> {
             return Some(Err(error));
         }
         let entry = self.last.pop_back();
+        // As in a forward range, any error but damage ends the iteration.
         if !matches!(entry, Some(Ok(_) | Err(Error::Corrupted { .. }))) {
             self.end = None;
             self.last.clear();

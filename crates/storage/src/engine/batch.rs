@@ -1,3 +1,8 @@
+//! The unit of writing to an engine: a list of puts and deletes that is applied atomically.
+//!
+//! Each operation names a column *family*. The *claim* of a batch is its priority on a nearly full
+//! disk.
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -6,7 +11,7 @@ use super::{Claim, Family};
 /// Operations that an engine applies atomically and in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// Most batches have one.
+    /// Most batches have one operation, which then needs no allocation.
     ops: SmallVec<Op, 1>,
     /// The claim of the puts.
     claim: Claim,
@@ -107,8 +112,8 @@ impl Batch {
         self
     }
 
-    /// How much of a nearly full disk the batch may take. One that only deletes needs no
-    /// [`set_claim`](Self::set_claim). O(operations).
+    /// Returns how much of a nearly full disk the batch may take. One that only deletes, or changes
+    /// only the family `meta`, needs no [`set_claim`](Self::set_claim). O(operations).
     #[must_use]
     pub fn claim(&self) -> Claim {
         let mut claim = Claim::Meta;

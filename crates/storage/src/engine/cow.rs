@@ -1,4 +1,8 @@
-//! A copy-on-write B+ tree.
+//! A copy-on-write B+ tree, in which the engines keep keys in memory. Its clones are their
+//! snapshots.
+//!
+//! The map counts its own memory: each function that changes a node gets that count as `bytes`, and
+//! keeps it true. `snug` has the operations on vectors that leave little spare capacity.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -13,7 +17,7 @@ use super::{KeyRange, holds_nothing, snug};
 #[derive(Clone)]
 pub(super) struct CowMap<V> {
     root: Arc<Node<V>>,
-    /// Heap of all nodes.
+    /// The bytes that all nodes take on the heap.
     bytes: usize,
 }
 
@@ -89,6 +93,7 @@ impl<V: Clone> CowMap<V> {
         let old = edit(&mut self.root, &mut self.bytes, |root, bytes| {
             root.remove(key, bytes)
         });
+        // A root with one child is replaced by that child.
         if let [only] = self.root.children.as_slice() {
             self.bytes -= self.root.heap_bytes();
             self.root = Arc::clone(only);
@@ -164,8 +169,9 @@ impl<V> Node<V> {
         output
     }
 
-    /// Without the nodes below.
+    /// Returns the bytes that this node takes on the heap, without its children.
     fn heap_bytes(&self) -> usize {
+        // An `Arc` allocates its two reference counts together with the node.
         let with_counts = snug::allocated(size_of::<(usize, usize, Self)>());
         let entries = snug::heap_bytes(&self.values) + snug::heap_bytes(&self.children);
         with_counts + self.keys.heap_bytes() + entries
@@ -173,7 +179,8 @@ impl<V> Node<V> {
 }
 
 impl<V: Clone> Node<V> {
-    /// Counts only the nodes that grow, so that an overwrite counts none.
+    /// Returns the previous value. Only the nodes that grow are measured again, so that an
+    /// overwrite measures none.
     fn insert(&mut self, key: &[u8], value: V, bytes: &mut usize) -> Option<V> {
         if self.is_leaf() {
             return match self.keys.search(key) {
@@ -225,6 +232,7 @@ impl<V: Clone> Node<V> {
         let mut children = Vec::new();
         let (between, lower) = if self.is_leaf() {
             values = snug::split_off(&mut self.values, half);
+            // The shortest prefix that separates the halves is enough, and keeps branches small.
             let mut shortest = keys[half].concat();
             shortest.truncate(shared_bytes(keys[half - 1], keys[half]) + 1);
             (shortest, &keys[..half])

@@ -1,4 +1,5 @@
-//! Opens data directories of any engine.
+//! Creates data directories with private permissions, detects which engine has written one, and
+//! opens it with that engine.
 
 use std::path::Path;
 use std::{fs, io};
@@ -28,6 +29,7 @@ pub(super) fn create_directory(path: &Path) -> io::Result<()> {
 fn shut_out_others(directory: &Path) -> io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     const OTHERS: u32 = 0o007;
+    // The sticky bit.
     const SHARED: u32 = 0o1000;
 
     let shut = |path: &Path, mode: u32| match mode & OTHERS {
@@ -78,8 +80,10 @@ impl DirectoryKind {
     /// Detects the engine of the directory `path`. Returns `None` if there is no store.
     #[must_use]
     pub fn of(path: impl AsRef<Path>) -> Option<Self> {
+        // After an interrupted restore or rebuild, the database may still be in a subdirectory.
         let mut places = draft::PLACES.iter().map(|place| path.as_ref().join(place));
         places.find_map(|place| {
+            // Each database of RocksDB has a file of this name.
             if place.join("CURRENT").exists() {
                 return Some(Self::Rocksdb);
             }

@@ -1,4 +1,5 @@
-//! Replaces the database in a directory atomically.
+//! Replaces the database in a directory atomically, for a restore or a rebuild. The *draft* is the
+//! new database until it is in place.
 //!
 //! The directory itself is never renamed: it may be a mount point or a symbolic link, and the
 //! process may have no rights outside of it. The new database is created in a directory within,
@@ -13,11 +14,11 @@ use super::directory::{create_directory, sync_directory};
 use super::file_lock::FileLock;
 use crate::{Error, Result};
 
-/// A restore writes to it. While it exists, the directory cannot be opened.
+/// The subdirectory to which a restore writes. While it exists, the directory cannot be opened.
 const RESTORING: &str = "restoring";
-/// It is complete, and the old files are being removed.
+/// The name of the draft once it is complete, while the old files are being removed.
 const COMPLETE: &str = "rebuilt";
-/// The old files are removed, and the new ones are being moved to their place.
+/// The name of the draft once the old files are gone, while its own are moved to their place.
 const MOVING: &str = "moving";
 
 /// The directories in which a complete new database may be.
@@ -119,6 +120,7 @@ pub(super) fn put_in_place(directory: &Path, draft: &str) -> io::Result<()> {
     replace(directory)
 }
 
+/// Runs the steps of a replacement that remain. Each can be repeated after a crash.
 fn replace(directory: &Path) -> io::Result<()> {
     if directory.join(COMPLETE).exists() {
         for entry in fs::read_dir(directory)? {
@@ -142,7 +144,8 @@ fn replace(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Syncs the directories, so that all earlier steps are on disk before the next one.
+/// Renames a draft. It syncs the directories, so that all earlier steps are on disk before the next
+/// one.
 fn rename(directory: &Path, from: &str, to: &str) -> io::Result<()> {
     sync_directory(&directory.join(from))?;
     sync_directory(directory)?;

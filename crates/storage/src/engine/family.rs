@@ -1,3 +1,6 @@
+//! Column families: the named, ordered key spaces of an engine, and the names of those that the
+//! stores use. The *raw service* is the plain key-value API of a standalone node, without versions.
+
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;

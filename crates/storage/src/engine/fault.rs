@@ -1,3 +1,8 @@
+//! An engine for tests and simulations, with injected failures and crashes.
+//!
+//! A write is first visible, then *flushed*, so that it survives the end of the process, and then
+//! *synced*, so that it survives a power loss.
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -185,7 +190,7 @@ struct Disk {
     visible: Tables,
     /// Data that survives a crash.
     durable: Tables,
-    /// Data that survived a crash before the last sync.
+    /// What `durable` was before the last sync.
     durable_before: Tables,
     /// Unsynced batches, in order.
     unsynced: Vec<Batch>,
@@ -194,6 +199,7 @@ struct Disk {
     faults: Faults,
     damaged: Damaged,
     gave_up: bool,
+    /// Whether the disk has crashed, so that all its handles fail.
     unplugged: bool,
     syncs: u64,
     seeks: u64,
@@ -208,6 +214,7 @@ impl Disk {
         self.attempt(FaultPoint::Read)
     }
 
+    /// Fails if a fault is due at `point`.
     fn attempt(&mut self, point: FaultPoint) -> Result<()> {
         self.reads += u64::from(point == FaultPoint::Read);
         if self.unplugged {

@@ -2,6 +2,8 @@
 //!
 //! The *reserve* is the space that ordinary writes must leave free. Deletes may use a part of it,
 //! which their [`Claim`] sets.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,10 +20,11 @@ pub(super) struct FreeSpaceGuard {
     pub(super) bytes_min: u64,
     /// Bytes that the engine needs to compact its data. Writes leave them free besides the reserve.
     pub(super) compaction_bytes: AtomicU64,
-    /// The size up to which those grow with the data.
+    /// The size up to which `compaction_bytes` grows with the data.
     compaction_bytes_max: u64,
     /// Approximate number of bytes written since the last check of the disk.
     written: AtomicU64,
+    /// Whether the last check found too little space for ordinary writes.
     full: AtomicBool,
 }
 
@@ -91,7 +94,8 @@ impl FreeSpaceGuard {
         }
     }
 
-    /// If the free space is unknown, the disk itself reports when it is full.
+    /// Returns `u64::MAX` if the free space is unknown: the disk itself then reports when it is
+    /// full.
     pub(super) fn free_bytes(&self) -> u64 {
         (self.free)().unwrap_or(u64::MAX)
     }
@@ -106,7 +110,8 @@ impl FreeSpaceGuard {
             free_bytes,
             free_space_bytes: free_bytes.saturating_sub(reserve_bytes),
             missing_bytes,
-            // Half of the reserve is for deletes, and the last loan may exceed its bound.
+            // A loan lets ordinary writes use the reserve; see `ObjectStore::lend_reserve`. Half of
+            // the reserve is for deletes, and the last loan may exceed its bound.
             can_lend: missing_bytes < self.bytes_min / 8 * 3,
             doubled_bytes: self.compaction_bytes_max.saturating_sub(compaction_bytes),
         })

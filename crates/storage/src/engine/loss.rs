@@ -1,3 +1,5 @@
+//! The report of an engine about data that its disk has lost or damaged.
+
 use std::fmt;
 use std::sync::Arc;
 

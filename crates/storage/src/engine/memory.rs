@@ -1,3 +1,5 @@
+//! The engine without a disk: its data ends with the process.
+
 use std::fmt;
 use std::sync::Arc;
 

@@ -1,6 +1,10 @@
 //! Ordered key-value engines: the only code in this crate that reads and writes a disk.
 //!
 //! This is the lower half of the crate. It stores bytes, and knows nothing of versions.
+//!
+//! [`Engine`] is the contract; its implementations are the log, RocksDB, memory, and a disk with
+//! faults for tests. A *family* is a column family. The *reserve* is the disk space that ordinary
+//! writes must leave free, and the *claim* of a batch says how much of it the batch may use.
 
 mod backwards;
 mod batch;
@@ -73,7 +77,8 @@ pub struct DiskSpace {
     missing_bytes: u64,
     /// Whether enough of the reserve is left for a [loan](crate::ObjectStore::lend_reserve).
     pub can_lend: bool,
-    /// The growth of the data up to which the engine keeps as much again free, to compact it.
+    /// For this many further bytes of data, each byte counts twice: the engine keeps as much again
+    /// free, to compact it.
     doubled_bytes: u64,
 }
 

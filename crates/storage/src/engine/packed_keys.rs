@@ -1,4 +1,5 @@
-//! The keys of one node of a tree, without an allocation for each.
+//! The keys of one node of the B+ tree in `cow`, without an allocation for each. `snug` has the
+//! operations on vectors that leave little spare capacity.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -15,6 +16,7 @@ pub(super) struct PackedKeys {
     prefix_bytes: usize,
 }
 
+/// Describes the suffix of one key.
 #[derive(Clone, Copy)]
 struct Slot {
     /// The first bytes of the suffix. They decide most comparisons without a cache miss.
@@ -23,7 +25,7 @@ struct Slot {
     end: u32,
 }
 
-/// A key in two pieces.
+/// A key in two pieces, such as prefix and suffix, so that it need not be copied to be passed on.
 pub(super) type Pieces<'a> = [&'a [u8]; 2];
 
 impl PackedKeys {
@@ -109,6 +111,7 @@ impl PackedKeys {
     }
 
     pub(super) fn insert(&mut self, at: usize, key: &[u8]) {
+        // A key without the common prefix shortens it, so all keys are packed again.
         let Some(suffix) = key.strip_prefix(self.prefix()) else {
             let mut keys = self.all();
             keys.insert(at, [key, &[]]);
@@ -163,7 +166,8 @@ pub(super) fn shared_bytes(one: Pieces<'_>, other: Pieces<'_>) -> usize {
     pairs.take_while(|(one, other)| one == other).count()
 }
 
-/// Returns a number that never falls as suffixes grow.
+/// Returns the first four bytes of a suffix, padded with zeros. A greater suffix never has a
+/// smaller number.
 fn head_of(suffix: &[u8]) -> u32 {
     let short = || std::array::from_fn(|at| suffix.get(at).copied().unwrap_or(0));
     u32::from_be_bytes(suffix.first_chunk().copied().unwrap_or_else(short))

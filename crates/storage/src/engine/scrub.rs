@@ -1,3 +1,6 @@
+//! The result of a *scrub*, which reads all entries of an engine from the disk to find damage
+//! early.
+
 use bytes::Bytes;
 
 use super::Family;

@@ -1,4 +1,5 @@
-//! Vectors whose capacity stays close to their length.
+//! Operations on vectors that keep the capacity close to the length. The B+ tree in `cow` uses
+//! them, since it keeps all keys in memory, and a `Vec` can leave half of its capacity unused.
 
 /// Returns what an allocation takes: allocators have four sizes for each power of two.
 pub(super) fn allocated(bytes: usize) -> usize {
@@ -13,6 +14,8 @@ pub(super) fn heap_bytes<T>(items: &Vec<T>) -> usize {
 pub(super) fn fit<T>(items: &mut Vec<T>, count: usize) {
     let item_bytes = size_of::<T>().max(1);
     let snug = allocated(count * item_bytes) / item_bytes;
+    // A third of slack is allowed, so that inserts and removals in turn do not move the items each
+    // time.
     if !(count..=snug + snug / 3).contains(&items.capacity()) {
         // Not `shrink_to`: allocators keep a block that is still half used.
         let mut moved = Vec::with_capacity(snug);

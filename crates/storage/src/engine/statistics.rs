@@ -1,3 +1,6 @@
+//! The figures that an engine reports about itself. The terms are those of RocksDB; the log engine
+//! leaves the fields at zero that do not apply to it.
+
 use std::time::Duration;
 
 /// Counters of an engine since it was opened, and its current resource usage.

@@ -1,3 +1,6 @@
+//! The keys of an engine in memory: one copy-on-write tree, a *table*, for each column family. The
+//! memory engine keeps its values there, and the log engine their places in its files.
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -10,7 +13,7 @@ use crate::{Error, Result};
 /// in a file. A clone is a snapshot and costs O(families).
 #[derive(Clone)]
 pub(super) struct Tables<V = Bytes> {
-    /// Sorted. They are few, and a search for an equal name mostly compares only lengths.
+    /// Sorted by name. They are searched linearly: there are few, and most names differ in length.
     families: Vec<(Family, CowMap<V>)>,
 }
 
@@ -72,8 +75,8 @@ impl<V: Clone> Tables<V> {
         Some(&mut self.families[at].1)
     }
 
-    /// Removes empty tables that are not in `known`. Returns another one that is not empty, if
-    /// there is one.
+    /// Removes the empty tables that are not in `known`. Returns an unknown family that has
+    /// entries, if there is one.
     pub(super) fn keep(&mut self, known: &[Family]) -> Option<Family> {
         self.families
             .retain(|(family, table)| known.contains(family) || !table.is_empty());

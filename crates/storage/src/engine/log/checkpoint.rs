@@ -1,4 +1,5 @@
-//! Checkpoints of a running log: links to its complete segments, which never change.
+//! Checkpoints of a running log: a new directory with hard links to its complete *segments*, the
+//! files of the log that no longer change, and to their index files.
 
 use std::fs;
 use std::io;
@@ -20,8 +21,9 @@ impl Core {
         if path.symlink_metadata().is_ok() {
             return Err(Error::CheckpointExists { path: path.into() });
         }
-        // Keeps compaction from deleting segments.
+        // This lock of the background work keeps compaction from deleting segments.
         let _upkeep = self.upkeep.lock();
+        // Complete the newest segment, so that all writes so far are in files that can be linked.
         self.seal()?;
         let head = self.head.lock();
         let oldest = head.oldest;
@@ -50,7 +52,7 @@ impl Core {
             }
         }
 
-        // The new segment begins with a mark that all before it is synced.
+        // The new segment begins with a mark: a record which says that all before it is synced.
         let start = Position {
             segment: next,
             offset: 0,

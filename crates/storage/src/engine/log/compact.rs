@@ -1,9 +1,17 @@
-//! Compaction: copies the live values of a segment to the end of the log, and deletes segments that
-//! have none left. [`policy`](super::policy) chooses them.
+//! Compaction: copies the live values of a *segment* (a file of the log) to the end of the log, and
+//! *retires* segments that have none left, which deletes them. [`policy`](super::policy) chooses
+//! them.
 //!
 //! A deleted segment takes its deletions along, while older segments may still have the values that
 //! they hid. So a manifest is written first, which lists the remaining segments with one bit for
 //! each dead put. No deletion is ever copied.
+//!
+//! The *head* is the end of the log in memory. A *mark* is a record that says how far the log is
+//! synced, and from which segment on recovery replays it. Marks and manifests are *notes*: records
+//! that change no key. Only *format 8* of the files has manifests; without it, segments can be
+//! deleted only from the oldest on.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,7 +31,8 @@ pub(super) struct Compaction {
     pub(super) is_urgent: bool,
 }
 
-/// Entries and bytes of one step. Writers wait while its copies are appended.
+/// Limits of the entries and bytes that one step of a compaction copies. Writers wait while its
+/// copies are appended.
 const STEP_ENTRIES: usize = 128;
 const STEP_BYTES: usize = 128 << 10;
 

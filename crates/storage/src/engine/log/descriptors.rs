@@ -1,4 +1,5 @@
-//! Limits the file descriptors that segments hold, by closing the files that were opened first.
+//! Limits the file descriptors that *segments*, the files of the log, hold. The files that were
+//! opened first are closed, and a segment opens its file again when it is read.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use super::files::Files;
 use super::segment::Segment;
 
-/// The default limit.
+/// The default limit of open segments.
 const OPEN_MAX: usize = 128;
 
 /// The open segments that may be closed, in the order in which they were opened.
@@ -34,6 +35,7 @@ impl Descriptors {
         self.close_beyond(open_max);
     }
 
+    /// Notes an open segment that may be closed from now on.
     pub(super) fn add(&self, segment: &Arc<Segment>) {
         self.open.lock().push_back(Arc::downgrade(segment));
         self.close_beyond(self.open_max.load(Ordering::Relaxed));

@@ -1,4 +1,7 @@
-//! The files of the operating system.
+//! The log engine's traits for files, implemented on the real file system.
+//!
+//! A read first tries the page cache. One that must wait for the disk runs in `waiting::run`, which
+//! tells the program that the thread blocks.
 
 use std::fs;
 use std::io;
@@ -80,6 +83,7 @@ impl Files for Directory {
         if fs::hard_link(&from, &to).is_ok() {
             return Ok(());
         }
+        // A hard link fails across file systems, for example.
         fs::copy(from, &to)?;
         fs::File::open(to)?.sync_all()
     }
@@ -98,9 +102,11 @@ struct Reads {
     /// The kernel or the file system cannot read without waiting.
     #[cfg(target_os = "linux")]
     lacks_nowait: std::sync::atomic::AtomicBool,
+    /// Guesses from earlier reads whether the next one will wait, where the system cannot tell.
     forecast: Forecast,
 }
 
+/// An open file, and what is known about the reads of its file system.
 struct DiskFile(fs::File, Arc<Reads>);
 
 impl DiskFile {

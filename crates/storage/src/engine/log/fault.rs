@@ -1,3 +1,6 @@
+//! The ways in which reading a value from the log can fail. An `Extent` is the place of the value
+//! in its file.
+
 use std::io;
 
 use super::step::Extent;
@@ -6,9 +9,13 @@ use super::step::Extent;
 pub(super) enum Fault {
     /// It was found to be damaged before, and its file may be gone.
     Lost,
+    /// Its file does not exist.
     Missing,
+    /// Its file ends before it.
     CutShort,
+    /// Its bytes do not match its checksum.
     Changed,
+    /// The disk has returned an error. A later read may work.
     Unreadable(io::Error),
 }
 

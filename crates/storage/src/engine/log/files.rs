@@ -1,4 +1,5 @@
-//! Interface to the file system, which simulators can implement.
+//! The interface between the log engine and the file system. `disk` implements it for real files;
+//! simulators implement it to inject failures and crashes.
 
 use std::io;
 use std::path::Path;

@@ -1,8 +1,10 @@
 //! The end of the log in memory: the records that are not in a file yet, and how far the log is
 //! synced.
 //!
-//! [`append`](super::append) describes how records move from here to the disk, and defines the
-//! terms.
+//! Each batch is one *record* in a *segment*, a file of the log. Its *steps* are its operations
+//! without their values; those of a complete segment become its *index file*. A *mark* is a record
+//! that says how far the log was synced. *Format 8* is the newer format of the files, with shorter
+//! steps. [`append`](super::append) describes how records move from here to the disk.
 
 use std::sync::Arc;
 
@@ -40,11 +42,13 @@ pub(super) struct Head {
     written: Position,
     /// The segment from which on an opening replays everything.
     pub(super) oldest: u32,
-    /// Whether the log is written in format 8, and whether the segment says so.
+    /// Whether the log is written in format 8.
     pub(super) has_format_8: bool,
+    /// Whether the newest segment has the step that announces format 8.
     has_format_step: bool,
-    /// Bytes in the files that no sync has begun for, and a moving mean of those of a sync.
+    /// Bytes in the files for which no sync has begun.
     pub(super) unsynced_bytes: u64,
+    /// A moving mean of the bytes that one sync covers.
     pub(super) usual_sync_bytes: u64,
     /// Number of files created since the opening, and how many of their names are durable.
     pub(super) files_created: u64,
@@ -143,6 +147,7 @@ impl Head {
 
     /// Appends a record that changes keys, and returns its steps.
     pub(super) fn append<'a>(&mut self, steps: impl Iterator<Item = NewStep<'a>> + Clone) -> &[u8] {
+        // Each flush begins with a mark, which so needs no write of its own.
         if self.pending.is_empty() {
             self.mark();
         }

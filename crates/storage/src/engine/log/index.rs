@@ -1,6 +1,9 @@
 //! The index of all keys, in memory. It maps each key to the *extent* of its value: where that is
 //! in the log. It changes by the [steps](super::step) of each record, which are its operations
 //! without their values.
+//!
+//! A *segment* is one file of the log. A put is *live* until its key is overwritten or deleted, and
+//! *dead* from then on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,13 +54,14 @@ impl Index {
 
     /// Applies the steps of the next record of `segment`.
     pub(super) fn apply(&mut self, segment: u32, steps: &[u8]) {
+        // The puts of a segment are numbered, so continue after those that it has already.
         let steps = Steps::of(segment, steps).after(self.usage.of(segment).puts);
         for step in steps.flatten() {
             self.apply_step(step);
         }
     }
 
-    /// Returns the value that a put has replaced.
+    /// Applies one step. Returns the extent of the value that a put has replaced.
     pub(super) fn apply_step(&mut self, step: Step<'_>) -> Option<Extent> {
         let tables = &mut self.view.tables;
         match step {

@@ -1,8 +1,9 @@
 //! The background work of the log engine (*upkeep*), and the thread that runs it (the *keeper*).
 //!
-//! Upkeep writes the marks and index files that [`append`](super::append) describes, and it
-//! [compacts](super::compact). It runs in short steps. The log is *quiet* once it has had no write
-//! for [`QUIET`].
+//! Upkeep writes *marks*, which record how far the log is synced, and the *index files* of complete
+//! segments; [`append`](super::append) describes both. It also [compacts](super::compact), and is
+//! *urgent* while that lags behind. It runs in short steps. The log is *quiet* once it has had no
+//! write for [`QUIET`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,7 +73,8 @@ impl Core {
             return Ok(true);
         }
         work.steps_first = self.head.lock().unindexed_bytes() / BYTES_PER_STEP;
-        // Compaction takes only complete segments, so a damaged newest segment is completed early.
+        // A condemned segment is damaged, and must be emptied. Compaction takes only complete
+        // segments, so the newest one is completed early.
         let is_condemned = self.head.lock().segment.is_condemned();
         let marked = match (is_condemned, is_quiet) {
             (true, _) => self.complete_segment(),
@@ -109,7 +111,7 @@ struct State {
     wake_at: AtomicU64,
 }
 
-/// The thread looks for work by itself.
+/// The value of `wake_at` while the thread looks for work by itself, and no writer need wake it.
 const AWAKE: u64 = u64::MAX;
 
 impl Keeper {
@@ -163,6 +165,7 @@ impl State {
         })
     }
 
+    /// The loop of the thread.
     fn serve(&self, core: &Core) {
         let mut seen = 0;
         let mut seen_at = Instant::now();
@@ -204,7 +207,8 @@ impl State {
         }
     }
 
-    /// Waits until the mark is due or a burst begins; after the mark, for the next write or sync.
+    /// Waits until the mark is due or a burst of writes begins. Once the mark is written, it waits
+    /// for the next write or sync. `seen` is the last known count of written bytes.
     fn sleep(&self, core: &Core, lock: &mut MutexGuard<'_, bool>, seen: u64, until_mark: Duration) {
         let is_marked = until_mark.is_zero();
         let wake_at = if is_marked { seen } else { seen + BURST_BYTES };

@@ -150,10 +150,11 @@ struct Core {
     failure: Mutex<Option<Error>>,
     /// Why the last step of the background work failed.
     upkeep_failure: Mutex<Option<Error>>,
+    /// Whether the files must stay readable for earlier releases.
     is_format_held: AtomicBool,
     /// The opening found synced writes missing.
     has_lost: bool,
-    /// Those among them whose keys are unknown.
+    /// The losses that the opening found, and whose keys are unknown.
     holes: Vec<Loss>,
     counters: Counters,
 }
@@ -296,7 +297,7 @@ impl Engine for LogEngine {
             return Ok(None);
         }
         let page = self.core.scrub(from, limit_bytes);
-        // The scrub may have condemned a segment, which compaction must now empty.
+        // The scrub may have found a damaged segment, which compaction must now empty.
         self.wake_keeper();
         page.map(Some)
     }

@@ -1,4 +1,7 @@
 //! Opens a log: repairs what [`recover`](super::recover) found, and continues after its end.
+//!
+//! A *segment* is one file of the log, and the *head* is the end of the log in memory. A *hole* is
+//! a damaged part of a segment whose keys are unknown. The *keeper* is the background thread.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -39,6 +42,7 @@ impl LogEngine {
         options: &LogOptions,
     ) -> Result<Self> {
         let path = path.as_ref();
+        // Complete a restore that was interrupted while it moved its files into place.
         draft::go_on(path)?;
         let lock = lock(path)?;
         let files = Arc::new(Directory::open(path).map_err(|error| failed(path, &error))?);
@@ -74,6 +78,7 @@ impl LogEngine {
         };
         let head = Head::new(last, Vec::new(), &found);
         let core = Core::new(path.into(), None, found, head, &LogOptions::default());
+        // A stored failure makes all writes and syncs fail.
         *core.failure.lock() = Some(Error::Engine {
             engine: NAME,
             reason: format!("{} was opened to read only", path.display()).into(),
@@ -238,8 +243,8 @@ fn put_in_order(files: &dyn Files, found: &mut Found) -> io::Result<Head> {
     Ok(head)
 }
 
-/// Cuts off the torn end of a segment. Data after the last mark is written again: after a failed
-/// sync, the operating system may return data that is not on the disk.
+/// Cuts off the torn end of a segment. Data after the position `synced` is written again: after a
+/// failed sync, the operating system may return data that is not on the disk.
 fn make_durable(file: &dyn LogFile, scan: &Scan, synced: Position) -> io::Result<()> {
     file.truncate(scan.end.into())?;
     let from = match synced.segment {

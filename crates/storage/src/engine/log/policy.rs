@@ -1,4 +1,5 @@
-//! Decides what compaction does next, from the sizes of the segments alone.
+//! Decides what compaction does next, from the sizes of the *segments* (the files of the log)
+//! alone.
 //!
 //! Compaction *empties* a segment by copying its live values to the end of the log, and later
 //! *retires* it by deleting its files. *Garbage* is all of the log that is not live. A *condemned*
@@ -31,12 +32,12 @@ pub(super) struct LogStats {
     pub(super) live_bytes: u64,
     /// Size at which a segment is complete.
     pub(super) segment_bytes: u64,
-    /// What a deletion of segments writes.
+    /// The bytes that a retirement writes: its *manifest*, which lists the remaining segments.
     pub(super) retire_bytes: u64,
     /// Free space of the disk, and how much of it other writes leave.
     pub(super) free_bytes: u64,
     pub(super) reserve_bytes: u64,
-    /// Only the oldest segments can be deleted.
+    /// Whether only the oldest segments can be deleted, as in the file format of earlier releases.
     pub(super) is_in_order: bool,
 }
 
@@ -62,7 +63,7 @@ const GAIN_MIN: u64 = 50;
 /// up the deletes that can empty it.
 const GAIN_MIN_WHEN_FULL: u64 = 4;
 
-/// Segments are deleted once they are this many times as large as what that writes, unless
+/// Empty segments are deleted once their size is this many times `retire_bytes`, or earlier if
 /// compaction cannot go on otherwise.
 const RETIRE_FACTOR: u64 = 32;
 
@@ -168,6 +169,7 @@ impl LogStats {
         self.free_bytes.saturating_sub(self.reserve_bytes)
     }
 
+    /// Returns whether the garbage takes more space than is left for writes.
     fn is_short(&self) -> bool {
         self.garbage_bytes() > self.free_beyond_reserve()
     }

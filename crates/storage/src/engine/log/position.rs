@@ -1,3 +1,6 @@
+//! Addresses in the log engine. The log is a sequence of numbered files, its *segments*. A position
+//! converts to one `u64` with the same order, for the file `SYNCED` and the cursor of a scrub.
+
 /// A position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {

@@ -1,4 +1,7 @@
-//! Reads values, and notes those that are damaged.
+//! The read path of the log engine: gets and snapshots. It also notes the values that are damaged.
+//!
+//! The index in memory gives the *extent* of a value: its *segment* (a file of the log), offset,
+//! length and checksum. A `View` is that index with the segments, and a clone of it is a snapshot.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -13,7 +16,7 @@ use super::{Core, NAME, descriptors, files};
 use crate::engine::{Entries, Family, KeyRange, Snapshot};
 use crate::{Error, Result};
 
-/// Copying a longer value takes as long as a wait for the disk.
+/// Greatest value that `try_get` reads. Copying a longer one takes as long as a wait for the disk.
 const QUICK_BYTES_MAX: u32 = 256 << 10;
 
 /// Where a value is stored.
@@ -75,6 +78,7 @@ impl Core {
 
     /// Reads a value from its file, or from the records that are not in a file yet.
     pub(super) fn fetch(&self, segment: &Arc<Segment>, value: Extent) -> Result<Bytes, Fault> {
+        // A value that is recorded as lost has no bytes either.
         if value.length == 0 {
             return value
                 .lost_in()
@@ -101,6 +105,7 @@ impl Core {
 
     /// Notes why a value cannot be read, and returns the error for its reader.
     pub(super) fn damaged(&self, family: &Family, key: &[u8], value: Extent, why: &Fault) -> Error {
+        // A lack of file descriptors says nothing about the value.
         if let Fault::Unreadable(error) = why
             && descriptors::is_exhausted(error)
         {

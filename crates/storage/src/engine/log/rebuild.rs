@@ -1,4 +1,8 @@
-//! Records what is lost, and deletes damaged entries on request.
+//! Handles damage in the log: records what an opening found to be lost, and deletes damaged entries
+//! on request.
+//!
+//! A lost value has a known key. A *hole* is a damaged part of the log whose keys are unknown. Both
+//! are recorded as *steps*, the entries of a record in the log.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -63,7 +67,8 @@ impl Core {
         let has_format_8 = head.has_format_8;
         drop(head);
         if has_format_8 {
-            // The puts after a hole have other numbers than in the last manifest.
+            // A manifest names dead puts by their numbers, and those after a hole have changed. So
+            // a new one is written, which `retire` does.
             self.retire(&self.stats(u64::MAX))?;
         }
         self.sync()?;

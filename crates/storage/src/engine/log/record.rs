@@ -1,4 +1,4 @@
-//! Format of the log: one record for each batch.
+//! The format of the log engine's files, the *segments*: one record for each batch.
 //!
 //! | bytes | |
 //! |---|---|
@@ -28,6 +28,7 @@ pub(super) fn write<'o, 's>(
     let start = out.len();
     let steps_at = out.len() + HEADER_BYTES;
     out.extend_from_slice(&MAGIC);
+    // The rest of the header is filled in at the end, when lengths and checksum are known.
     out.resize(steps_at, 0);
     let steps_bytes: usize = steps.clone().map(|step| step.length(encoding)).sum();
     let mut value_at = at.offset + (HEADER_BYTES + steps_bytes) as u32;
@@ -46,7 +47,8 @@ pub(super) fn write<'o, 's>(
     &out[steps_at..values_at]
 }
 
-/// Includes the position, so that a copy of a record within a value is no valid record.
+/// Returns the checksum of a record. It includes the position, so that a copy of a record within a
+/// value is no valid record.
 fn checksum(bytes: &[u8], at: Position) -> u32 {
     crate::checksum::of_parts(&[&u64::from(at).to_le_bytes(), bytes])
 }

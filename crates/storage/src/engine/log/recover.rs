@@ -1,5 +1,8 @@
-//! Recovery: reads the log in a directory without changing anything. Segments, index files and
-//! marks are defined in [`append`](super::append), and manifests in [`usage`].
+//! Recovery: reads the log in a directory without changing anything.
+//!
+//! A *segment* is one file of the log, and its *index file* lists its operations. A *mark* is a
+//! record that says how far the log was synced. A *manifest* lists older segments with their
+//! overwritten or deleted (*dead*) puts. See [`append`](super::append) and [`usage`].
 //!
 //! Segments with an index file were synced completely. Later ones are read record by record. Their
 //! newest mark and the file `SYNCED` tell how far the log was synced. Damage before that point is a
@@ -59,6 +62,7 @@ impl Found {
         let indexed = numbers(segment::number_of_index);
         let all = &logs | &indexed;
         let first = all.first().copied().unwrap_or(FIRST);
+        // The segments after the last index file are called open here.
         let first_open = indexed.last().map_or(first, |last| last + 1);
         let last = logs.last().copied().unwrap_or(0);
 
@@ -71,8 +75,9 @@ impl Found {
         let (marked, mut oldest) = mark.unwrap_or((Position::default(), first));
         let synced = marked.max(synced::read(files)?);
 
-        // Deleted segments may still have a name. But the mark that deleted them must be valid
-        // itself.
+        // Cut off the torn end. Segments before `oldest` are ignored, since deleted ones may still
+        // have a name. But the cut may remove the mark that gave them up, and then they count
+        // again.
         while cut(&mut open, oldest, synced) {
             let given_up = oldest;
             oldest = newest(&open)?.map_or(first, |(_, oldest)| oldest);
@@ -94,7 +99,8 @@ impl Found {
         };
         let end = open.last().map(|scan| scan.at(scan.end));
         let sources = (oldest..first_open).map(|number| match Source::read(files, number)? {
-            // It has the last writes before a clean stop, which a store needs to open.
+            // The values of the last indexed segment are checked now. It has the last writes before
+            // a clean stop, which a store needs to open.
             source if number + 1 == first_open => io::Result::Ok(source.checked(files)),
             source => Ok(source),
         });
@@ -160,6 +166,7 @@ impl Found {
         Ok(())
     }
 
+    /// Adds a segment to the index, and replays its steps without the `dead` puts.
     fn take(
         &mut self,
         files: &dyn Files,

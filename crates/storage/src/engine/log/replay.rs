@@ -3,6 +3,11 @@
 //! It applies the [steps](super::step) of each segment in order: the operations without their
 //! values. Damage has two forms. An *unreadable* value has a known key. A *hole* is a part of a
 //! segment whose steps are gone too, so its keys are unknown.
+//!
+//! A *segment* is one file of the log. A *manifest* lists the puts of older segments that are
+//! *dead*: overwritten or deleted. The *extent* of a value is its place in the log.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -111,6 +116,7 @@ pub(super) struct Replay {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Recorded {
     Nothing,
+    /// Of values whose keys are known.
     Values,
     /// Of unknown keys; the record is in this segment.
     Keys(u32),
@@ -183,6 +189,7 @@ impl Replay {
         let replaced = self.index.apply_step(Step::Put { family, key, value });
         let loss = fault.and_then(|fault| self.index.note_damage(family, key, value, &fault));
         if let Some(entry) = loss.and_then(|loss| loss.entry) {
+            // If the replaced value was unreadable too, keep the last readable one.
             let older = match self.unreadable.get(&entry) {
                 Some((extent, older)) if Some(*extent) == replaced => *older,
                 _ => replaced,

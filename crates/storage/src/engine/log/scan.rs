@@ -1,8 +1,10 @@
 //! Reads a segment (a file of the log) record by record, when it has no usable index file.
 //!
-//! The result is its [steps](super::step), and the *gaps* in which the file is damaged. A gap is
-//! either a record with damaged values, or a *hole*: bytes without a readable record, whose keys
-//! are unknown.
+//! The result is its [steps](super::step), which are its operations without their values, and the
+//! *gaps* in which the file is damaged. A gap is either a record with damaged values, or a *hole*:
+//! bytes without a readable record, whose keys are unknown.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::collections::BTreeSet;
 use std::io;

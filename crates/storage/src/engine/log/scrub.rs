@@ -1,4 +1,8 @@
-//! Scrubs: read all live entries in the order of the files.
+//! The scrub of the log engine: reads and checks all live entries, a page for each call, to find
+//! damage before a reader does.
+//!
+//! It goes through the *segments* (the files of the log) in order. A *walk* lists the live entries
+//! of one segment that are not read yet.
 
 use std::sync::Arc;
 
@@ -27,7 +31,7 @@ impl Core {
     pub(super) fn scrub(&self, from: u64, limit_bytes: usize) -> Result<ScrubPage> {
         let mut scrub = self.scrub.lock();
         let newest = Arc::clone(&self.head.lock().segment);
-        // Each write to a file without a name would be lost with the process.
+        // If the newest file was deleted, each further write to it would be lost with the process.
         self.check_name(&newest);
         if from == 0 || scrub.last == 0 {
             scrub.last = newest.number;
@@ -77,7 +81,8 @@ impl Core {
         })
     }
 
-    /// Sets a segment aside if its file was deleted. While that is open, its values can be copied.
+    /// Condemns a segment if its file was deleted, so that compaction empties it. Its values can be
+    /// copied as long as the file is open.
     fn check_name(&self, segment: &Segment) {
         let name = segment::log_name(segment.number);
         if let Ok(None) = files::if_found(self.descriptors.files.open(&name)) {

@@ -29,8 +29,8 @@ pub(super) struct Segment {
 }
 
 impl Segment {
-    /// An open file stays open until [`release`](Self::release): a failed write may be reported
-    /// only to its descriptor.
+    /// Creates a segment. If `file` is given, it stays open until [`release`](Self::release): a
+    /// failed write may be reported only to its descriptor.
     pub(super) fn new(
         descriptors: &Arc<Descriptors>,
         number: u32,
@@ -70,7 +70,7 @@ impl Segment {
         self.descriptors.add(self);
     }
 
-    /// Keeps a condemned file open, since its name may be gone.
+    /// Closes the file, unless the segment is condemned: its name may be gone then.
     pub(super) fn close(&self) {
         if !self.is_condemned() {
             *self.file.write() = None;
@@ -152,6 +152,7 @@ const INDEX_MAGIC: [u8; 4] = *b"dki1";
 /// Writes the index file of a complete, synced segment. Its name is not durable yet.
 pub(super) fn write_index(files: &dyn Files, number: u32, steps: &[u8]) -> io::Result<()> {
     let name = index_name(number);
+    // Recovery trusts an index file, so it gets its name only once it is whole and synced.
     let draft = format!("{name}{DRAFT}");
     let file = files.create(&draft)?;
     let head = [INDEX_MAGIC, index_checksum(number, steps).to_le_bytes()].concat();

@@ -10,6 +10,9 @@
 //!
 //! A put ends with the offset, the length and the CRC-32C of its value. A short one has the length
 //! first, and only that if the value is empty.
+//!
+//! A *segment* is one file of the log. A *lost* value was found damaged: its step keeps an older
+//! value of the key from coming back.
 
 use super::position::Position;
 use crate::engine::Op;
@@ -65,7 +68,8 @@ pub(super) enum Content<'a> {
 pub(super) struct Extent {
     pub(super) at: Position,
     pub(super) length: u32,
-    /// That of no bytes is 0. A lost value has no bytes, and here the number of its old segment.
+    /// The CRC-32C of the value, which is 0 for an empty one. A lost value has no bytes either, and
+    /// stores here the number of its old segment.
     checksum: u32,
     /// Number of earlier puts in the segment.
     pub(super) nth: u32,
@@ -108,7 +112,8 @@ const MARK: u8 = 4;
 const END: u8 = 5;
 const LOSS: u8 = 6;
 const MANIFEST: u8 = 7;
-/// Only short.
+/// The kind of a lost value. It exists only in the short encoding, so it cannot be taken for
+/// `MARK`.
 const LOST: u8 = 4;
 
 /// Families by their numbers in short steps. After any other number the name follows.
@@ -121,6 +126,7 @@ const FAMILIES: [&str; 7] = [
     "lock",
     "write",
 ];
+/// The number that says that the name of the family follows.
 const NAMED: u8 = 0x0f;
 
 /// [`Step::Format`] is a long put to this family. Earlier releases take the steps of format 8 for
@@ -226,6 +232,7 @@ impl Sink for Vec<u8> {
     }
 }
 
+/// A sink that only counts the bytes.
 struct Count(usize);
 
 impl Sink for Count {
@@ -275,6 +282,7 @@ impl<S: Sink> Writer<'_, S> {
         self.out.checksum_of(value);
     }
 
+    /// Writes bytes behind their length.
     fn counted(&mut self, bytes: &[u8]) {
         self.length(bytes.len());
         self.out.bytes(bytes);

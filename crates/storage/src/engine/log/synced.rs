@@ -1,7 +1,10 @@
-//! The file `SYNCED`, which has the position up to which the log was synced. A file that is cut
-//! short loses its marks with its records, so only this file shows the loss.
+//! The file `SYNCED`, which has the position up to which the log was synced. The log has that too,
+//! in records called *marks*. But a file that is cut short loses its marks with its other records,
+//! so only this file shows the loss.
 //!
 //! It is written after each sync of the log, and synced itself with each index file.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +14,8 @@ use super::position::Position;
 use crate::engine::mark::{self, FILE};
 use crate::planted;
 
-/// Returns the beginning of the log if the file is missing or damaged. Only the marks count then.
+/// Returns the synced position. If the file is missing or damaged, that is the beginning of the
+/// log, and only the marks count.
 pub(super) fn read(files: &dyn Files) -> io::Result<Position> {
     let file = files::if_found(files.open(FILE))?;
     let Some(file) = file.filter(|_| !planted::is("log-end-trusted")) else {

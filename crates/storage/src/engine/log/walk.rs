@@ -1,8 +1,10 @@
 //! Reads the live entries of a segment in the order of its file, for compaction and scrubs. An
 //! entry is *live* until its key is overwritten or deleted.
 //!
-//! A *walk* lists the entries once, from the segment's [steps](super::step), and then reads their
-//! values a few at a time.
+//! A *walk* lists the entries once, from the [steps](super::step) of the segment (a file of the
+//! log), and then reads their values a few at a time. The steps are the operations without their
+//! values. They come from the segment's *index file*, or from the *head*, the end of the log in
+//! memory, while it has none.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use super::{Core, files};
 use crate::Result;
 use crate::engine::{EVERYTHING, Family};
 
-/// A put.
+/// A put: its key, and where its value is.
 pub(super) struct Entry {
     pub(super) family: Family,
     pub(super) key: Bytes,
@@ -75,7 +77,8 @@ impl Core {
         })
     }
 
-    /// Returns `None` if neither the index file nor the segment has all steps.
+    /// Reads the steps of a segment from its index file. If that is damaged, it reads the segment
+    /// and writes the file again. Returns `None` if neither has all steps.
     fn indexed_steps(&self, number: u32) -> Result<Option<Vec<u8>>> {
         let read = self
             .descriptors
@@ -105,6 +108,7 @@ impl Core {
         Ok(Some(scan.steps))
     }
 
+    /// Returns the live puts among the steps of a segment.
     fn entries_among(&self, number: u32, steps: &Bytes) -> VecDeque<Entry> {
         let index = self.index.read();
         let used = index.usage.of(number).clone();

@@ -1,4 +1,7 @@
 //! Plain ordered key-value store without versions, for a standalone node.
+//!
+//! It adds limits, pages and group commit to an engine. A *family* is a column family of that
+//! engine.
 
 #[cfg(test)]
 mod tests;
@@ -162,7 +165,8 @@ impl RawStore {
                 limit: self.options.value_bytes_max,
             });
         }
-        // The key is looked up only if the answer depends on it.
+        // The memory limit refuses only new keys. So the key is looked up only if the limit is
+        // reached.
         if let Err(refused) = self.memory.admit(Growth::NewKey, key.len())
             && matches!(self.engine().get(family, &key), Ok(None))
         {

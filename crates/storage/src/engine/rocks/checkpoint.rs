@@ -1,3 +1,6 @@
+//! Checkpoints of the RocksDB engine: a consistent, durable copy of the running database in a new
+//! directory.
+
 use std::fs::File;
 use std::path::Path;
 
@@ -30,7 +33,8 @@ pub(super) fn write(engine: &RocksEngine, path: &Path) -> Result<()> {
         let private = std::fs::Permissions::from_mode(crate::engine::directory::PRIVATE);
         std::fs::set_permissions(path, private).map_err(|error| failed(error.to_string()))?;
     }
-    // The copied log needs the file too, so that damage to it is noticed.
+    // The copy gets its own file `SYNCED`, which says how far its log is synced, so that damage to
+    // that log is noticed.
     Mark::keep(path)
         .and_then(|mark| mark.note(newest))
         .and_then(|()| File::open(path)?.sync_all())

@@ -15,7 +15,7 @@ use crate::engine::mark::{BYTES, FILE, decode, encode};
 /// power loss sets it back by at most this time.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 
-/// The file of an open database.
+/// The file `SYNCED` of an open database.
 pub(super) struct Mark {
     noted: Mutex<Noted>,
 }

@@ -1,4 +1,9 @@
 //! The storage engine on RocksDB.
+//!
+//! It adds what the `Engine` contract needs and RocksDB lacks: `mark` notices lost writes, `range`
+//! reads past damage, and `reclaim` and `resume` handle a full disk. `pending` collects small puts
+//! into one write. A `Forecast` guesses from earlier calls whether the next one will wait for the
+//! disk, so that the program can be told that the thread blocks.
 
 mod checkpoint;
 mod mark;
@@ -115,6 +120,7 @@ impl RocksEngine {
             path: path.into(),
             reason: error.to_string().into(),
         })?;
+        // Complete a restore or a rebuild that was interrupted while it moved its files.
         draft::go_on(path)?;
         refuse_other_families(path, &families)?;
         let noted = noted(path)?;
@@ -241,7 +247,7 @@ impl RocksEngine {
             })
     }
 
-    /// Remembers an error of a read. If it is damage, the engine must be opened again, since a
+    /// Converts an error of RocksDB. If it is damage, the engine must be opened again, since a
     /// compaction that reads it stops all writes.
     fn explain(&self, error: &rocksdb::Error) -> Error {
         let error = explain(&self.path, error);
@@ -251,6 +257,8 @@ impl RocksEngine {
         error
     }
 
+    /// Remembers a failure that only a new opening ends. The first one stays, except that any other
+    /// failure replaces damage.
     fn must_reopen(&self, why: &Error) {
         let is_damage = |error: &Error| matches!(error, Error::Corrupted { .. });
         let mut known = self.failure.lock();
@@ -263,7 +271,8 @@ impl RocksEngine {
         }
     }
 
-    /// RocksDB does not always recover from a full disk, and never from an exceeded quota.
+    /// Demands a new opening if RocksDB has had space for long, and has not resumed. It does not
+    /// always recover from a full disk, and never from an exceeded quota.
     fn check_resumed(&self, error: &Error) {
         if self.resume.is_overdue(&self.free_space) {
             let engine = self.name();
@@ -509,7 +518,7 @@ impl fmt::Debug for RocksEngine {
     }
 }
 
-/// Up to where the log was synced. Must be read before the log.
+/// Reads from the file `SYNCED` how far the log was synced. Call it before the log is read.
 fn noted(path: &Path) -> Result<Found> {
     Found::read(path).map_err(|error| Error::Engine {
         engine: "rocksdb",
@@ -538,8 +547,8 @@ fn refuse_other_families(path: &Path, known: &[Family]) -> Result<()> {
     }
 }
 
-/// A directory whose first opening was interrupted lacks families too, but has no entries of a
-/// store yet.
+/// Fails if a node's store lacks one of its families. A directory whose first opening was
+/// interrupted lacks families too, but has no entries of a store yet.
 fn refuse_incomplete_store(path: &Path, found: &[String], known: &[Family]) -> Result<()> {
     let has = |family: &Family| found.iter().any(|name| name == family.as_str());
     let missing = Family::CLUSTER
@@ -570,7 +579,7 @@ fn is_lack_of_space(text: &str) -> bool {
         .any(|words| text.contains(words))
 }
 
-/// RocksDB distinguishes most failures only by their text.
+/// Converts an error of RocksDB, which distinguishes most failures only by their text.
 fn explain(path: &Path, error: &rocksdb::Error) -> Error {
     let text = error.to_string();
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));

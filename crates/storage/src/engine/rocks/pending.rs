@@ -28,7 +28,7 @@ const FAMILIES: [Family; 2] = [Family::OBJECTS, Family::TOMBSTONES];
 /// The last put of each key.
 pub(super) type Puts = BTreeMap<Family, BTreeMap<Bytes, Bytes>>;
 
-/// Puts of these [`FAMILIES`].
+/// The waiting puts, which are all of the [`FAMILIES`].
 #[derive(Default)]
 pub(super) struct Pending {
     lists: Mutex<Lists>,
@@ -49,7 +49,7 @@ struct Lists {
 #[derive(Default)]
 struct List {
     puts: Vec<Op>,
-    /// Of the key of each put.
+    /// The hash of each put's key, so that a get compares few keys.
     hashes: Vec<u64>,
     bytes: usize,
 }

@@ -1,4 +1,7 @@
-//! Iterates over a range, and continues after damaged blocks.
+//! Iterates over a range of a RocksDB snapshot, and continues after damaged blocks.
+//!
+//! A *place* is the first 16 bytes of a key as a number, so that distances between keys can be
+//! doubled and halved.
 
 use bytes::Bytes;
 use rocksdb::{ColumnFamily, DB, DBRawIteratorWithThreadMode, ReadOptions};

@@ -1,4 +1,5 @@
-//! Replaces a damaged database by a new one with all readable data.
+//! Replaces a damaged RocksDB database by a new one with all readable data. The copy is made in a
+//! subdirectory, and `draft` then moves it into place atomically.
 
 use std::io;
 use std::path::Path;
@@ -24,7 +25,8 @@ pub(super) fn rebuild(path: &Path, families: &[Family], options: &RocksOptions) 
     let open =
         |path: &Path| RocksEngine::open_without_reclaimer(path, families.iter().cloned(), options);
     copy(&open(path)?, &open(&new)?)?;
-    // Makes the next opening report that data is missing.
+    // The file `SYNCED` claims more writes than the database has, so the next opening reports that
+    // data is missing.
     Mark::keep(&new)
         .and_then(|mark| mark.note(u64::MAX))
         .and_then(|()| draft::put_in_place(path, DRAFT))
@@ -55,5 +57,6 @@ fn copy(old: &RocksEngine, new: &RocksEngine) -> Result<()> {
         }
     }
     new.write(batch)?;
+    // This writes the copy into tables, and syncs them.
     new.rewrite()
 }

@@ -18,6 +18,7 @@ use crate::engine::free_space::FreeSpaceGuard;
 use crate::engine::{Claim, Family};
 use crate::{Error, Result};
 
+/// Interval between two checks of the disk and of the write buffers.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Bytes of writes that may have replaced enough older values to be worth a compaction.
@@ -109,6 +110,8 @@ impl Drop for Reclaimer {
 }
 
 impl Work {
+    /// Tells the guard of the free space how much a flush and a compaction need. Compacts if the
+    /// disk is full, and enough was written or deleted.
     fn step(&self) {
         let buffers: u64 = self.sizes(properties::CUR_SIZE_ALL_MEM_TABLES).sum();
         let tables: u64 = self.sizes(properties::LIVE_SST_FILES_SIZE).sum();
@@ -158,7 +161,8 @@ impl Work {
         self.families.iter().filter_map(of_family).sum()
     }
 
-    /// The flush deletes the log, and the compactions the tables with deleted or replaced values.
+    /// Frees space: the flush deletes the log, and the compactions delete the tables with deleted
+    /// or replaced values.
     fn compact(&self) {
         self.written.store(0, Ordering::Relaxed);
         let handles: Vec<&ColumnFamily> = self.handles().collect();

@@ -1,4 +1,5 @@
-//! Detects whether RocksDB recovers from a full disk.
+//! Detects whether RocksDB recovers from a full disk. It normally resumes by itself once there is
+//! space. If it has not for a long time, the engine must be opened again.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -8,7 +9,8 @@ use parking_lot::Mutex;
 
 use crate::engine::free_space::FreeSpaceGuard;
 
-/// RocksDB checks every five seconds whether there is space, and then needs time to write.
+/// Longest wait for RocksDB to resume. It checks every five seconds whether there is space, and
+/// then needs time to write.
 const LONG: Duration = Duration::from_secs(30);
 
 /// Test file, written and deleted to find out whether there is space.
@@ -38,7 +40,7 @@ impl Resume {
         is_there
     }
 
-    /// RocksDB writes again.
+    /// Notes that RocksDB writes again.
     pub(super) fn done(&self) {
         *self.0.lock() = None;
     }

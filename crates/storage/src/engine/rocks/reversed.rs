@@ -1,4 +1,6 @@
-//! Iterates over a range backwards.
+//! Iterates backwards over a range of a RocksDB snapshot, also past damaged blocks.
+//!
+//! `engine.steps.run` tells the program that the thread may block, if earlier steps were slow.
 
 use std::ops::Bound;
 

@@ -1,4 +1,5 @@
-//! RocksDB's options, with reasons.
+//! The options with which RocksDB is opened, each with its reason. A *table* is an SST file, a
+//! *write buffer* is a memtable, and the *young* tables are those of level 0.
 
 use rocksdb::statistics::StatsLevel;
 use rocksdb::{

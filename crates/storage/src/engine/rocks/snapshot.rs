@@ -18,7 +18,7 @@ use crate::engine::{self, Family, KeyRange, Snapshot, holds_nothing};
 pub(super) struct RocksSnapshot<'a> {
     pub(super) engine: &'a RocksEngine,
     pub(super) view: rocksdb::Snapshot<'a>,
-    /// The [pending](super::pending) puts, which override those of the view.
+    /// The [pending](super::pending) puts, which override the entries of RocksDB's own snapshot.
     pending: Puts,
 }
 
@@ -97,6 +97,7 @@ fn merge<'a>(
             return stored.next();
         };
 
+        // A pending put replaces the stored entry of its key.
         stored.next_if(|entry| matches!(entry, Ok((replaced, _)) if replaced == key));
         Some(Ok((key.clone(), value.clone())))
     }))

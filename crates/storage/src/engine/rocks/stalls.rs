@@ -1,4 +1,5 @@
-//! Measures how long writers are delayed.
+//! Measures how long RocksDB delays writers, for the engine's statistics. `waiting::run` tells the
+//! program that the thread blocks.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -30,6 +31,7 @@ impl Stalls {
         let since = Instant::now();
         let before = counted_by_rocksdb(setup);
         let outcome = waiting::run(write);
+        // `total` adds RocksDB's own count, so that part of the wait is left out here.
         let counted = counted_by_rocksdb(setup).saturating_sub(before);
         let more = since.elapsed().saturating_sub(counted).as_micros();
         self.micros.fetch_add(more as u64, Ordering::Relaxed);

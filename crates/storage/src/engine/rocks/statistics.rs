@@ -1,3 +1,5 @@
+//! Fills in `EngineStatistics` from the counters (tickers) and the properties of RocksDB.
+
 use rocksdb::properties;
 use rocksdb::statistics::Ticker;
 

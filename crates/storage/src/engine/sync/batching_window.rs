@@ -1,3 +1,5 @@
+//! The delay before an fsync of the group commit, which lets more writers share it.
+
 use std::time::{Duration, Instant};
 
 /// How long a sync waits for more writers, so that they share it.
@@ -12,7 +14,9 @@ use std::time::{Duration, Instant};
 /// writer does not wait.
 #[derive(Default)]
 pub(super) struct BatchingWindow {
+    /// The number of writers to wait for.
     writers: usize,
+    /// The time without a new writer after which the sync begins.
     idle_gap: Duration,
     max_wait: Duration,
 }
@@ -20,6 +24,7 @@ pub(super) struct BatchingWindow {
 /// After one very slow sync, writers must not wait long for the next ones.
 const MAX_WAIT_LIMIT: Duration = Duration::from_millis(3);
 const IDLE_GAP_LIMIT: Duration = Duration::from_millis(1);
+/// Up to this number of writers, the idle gap is short.
 const FEW: usize = 3;
 
 impl BatchingWindow {

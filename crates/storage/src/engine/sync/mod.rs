@@ -1,4 +1,8 @@
 //! Group commit: many writes share one fsync.
+//!
+//! A write is first *applied*, which makes it visible, then *flushed* to the operating system, and
+//! then *synced* to the disk. The writers that wait for one sync form a *round*. A failed sync or
+//! flush *poisons* the store: it refuses writes, since the content of the disk is unknown.
 
 mod batching_window;
 mod round;
@@ -252,7 +256,7 @@ struct Shared {
     synced: AtomicU64,
     /// The operating system has every write up to this number.
     flushed: AtomicU64,
-    /// A flush runs on the thread of a writer.
+    /// Predicts whether a flush will wait for the disk, since it runs on the thread of a writer.
     flushes: Forecast,
     /// Copy of `queue.poison` for the hot path.
     poisoned: AtomicBool,
@@ -306,6 +310,8 @@ impl Poison {
 }
 
 impl Queue {
+    /// Returns whether a sync should run: a writer waits, or the caller has another reason
+    /// (`also`).
     fn is_due(&self, also: bool) -> bool {
         self.poison.is_none() && (also || self.rounds.waiters() > 0)
     }
@@ -318,6 +324,8 @@ impl Queue {
 }
 
 impl Shared {
+    /// The loop of the sync thread. With an `interval`, it also syncs writes for which no writer
+    /// waits.
     fn serve(&self, interval: Option<Duration>) {
         let mut queue = self.queue.lock();
         let mut window = BatchingWindow::default();
@@ -352,6 +360,8 @@ impl Shared {
         }
     }
 
+    /// Delays a sync until the expected writers wait for it, no new one arrives, or the window
+    /// ends.
     fn wait_for_more_writers(&self, queue: &mut MutexGuard<'_, Queue>, window: &BatchingWindow) {
         let deadline = window.deadline(Instant::now());
         queue.expected_writers = window.expected_writers();
@@ -368,6 +378,7 @@ impl Shared {
         queue.expected_writers = 0;
     }
 
+    /// Runs one sync, and answers the waiters that it covers.
     fn sync(&self) -> Result<()> {
         let mut queue = self.queue.lock();
         // Read under the lock, so that it covers every waiter so far.

@@ -13,8 +13,9 @@ use crate::{Error, Result};
 /// The rounds without an answer, the oldest first.
 #[derive(Default)]
 pub(super) struct Rounds {
-    /// Those whose sync has begun, each with the newest write that it covers.
+    /// The rounds whose sync has begun, each with the newest write that it covers.
     begun: VecDeque<(u64, Round)>,
+    /// The waiters for the next sync.
     next: Option<Round>,
 }
 
@@ -72,6 +73,7 @@ struct Answer {
 }
 
 impl Round {
+    /// Stores the outcome. The drop of the round then wakes its waiters.
     pub(super) fn answer(self, outcome: Result<()>) {
         self.answer.lock().outcome = Some(outcome);
     }

@@ -15,8 +15,8 @@ use crate::Result;
 /// An error means that it is unknown whether the write is on disk: [`Error::Poisoned`] after a
 /// failed sync, [`Error::Closed`] if the store was closed first.
 ///
-/// If the durability needs only a flush, the first poll makes it, for all writes so far. Let other
-/// tasks write before.
+/// If the durability needs only a flush to the operating system, the first poll does that flush,
+/// for all writes so far. So let other tasks write before that poll.
 ///
 /// [`Error::Poisoned`]: crate::Error::Poisoned
 /// [`Error::Closed`]: crate::Error::Closed
@@ -33,8 +33,11 @@ impl SyncWait {
 }
 
 pub(super) enum Wait {
+    /// The outcome is known already.
     Over(Result<()>),
+    /// The writer waits for an fsync, together with others.
     For(Ticket),
+    /// The write with this number needs only a flush.
     ForFlush { shared: Arc<Shared>, seq: u64 },
 }
 
