@@ -1,3 +1,5 @@
+//! The errors of the engines and the stores. Those of writes say whether anything was written.
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -346,7 +348,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Converts the error of a write whose batch did not reach the engine yet.
+    /// Converts the error of a write whose batch did not reach the engine yet. Its outcome is then
+    /// not unknown: nothing was written.
     pub(crate) fn before_the_write(self) -> Self {
         match self {
             Self::Engine { reason, .. } | Self::Unsynced { reason } => Self::NotWritten { reason },

@@ -1,4 +1,5 @@
-//! Lets the program refuse writes that take memory for good.
+//! Lets the program refuse writes that add keys when memory is short. An engine may keep all its
+//! keys in memory, so each new key takes some until it is deleted.
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,8 +15,8 @@ pub enum Growth {
     IndexEntry,
 }
 
-/// Decides whether there is memory for a write. Writes that add no key to the engine are not asked
-/// for.
+/// Decides whether there is memory for a write. The store does not ask about writes that add no key
+/// to the engine.
 pub trait MemoryGate: Send + Sync + 'static {
     /// Admits a write whose key has `key_bytes`. The key may be locked, so this must be quick.
     ///

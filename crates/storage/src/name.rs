@@ -29,6 +29,7 @@ impl fmt::Display for NameKind {
     }
 }
 
+/// Accepts 1 to 64 bytes of `[a-z0-9_-]`.
 pub(crate) fn check(kind: NameKind, name: &str) -> Result<()> {
     let allowed = |byte: u8| {
         byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_' || byte == b'-'

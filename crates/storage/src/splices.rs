@@ -1,9 +1,14 @@
 //! The difference between two versions of some bytes, which registers send and store in place of a
 //! large value.
 //!
+//! A *splice* is some new bytes, followed by a range that is copied from the old version, the
+//! *base*.
+//!
 //! The search is greedy. It follows the old bytes for as long as they match. After a mismatch it
 //! takes an *anchor* of new bytes, at a distance that doubles, and looks for it near its place in
 //! the old ones. So it compares each unchanged byte about once, and needs no index.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::ops::Range;
 
@@ -25,7 +30,7 @@ const SPLICE_BYTES: usize = 3 * size_of::<u32>();
 /// Makes one version of some bytes from another one, the *base*.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Splices {
-    /// Of the result.
+    /// The CRC-32C of the result, which reveals a wrong base.
     checksum: u32,
     list: Vec<Splice>,
 }
@@ -54,9 +59,12 @@ impl Splices {
         if result.len() < Self::RESULT_BYTES_MIN {
             return None;
         }
+        // The encoding has 32 bits for each offset.
         u32::try_from(base.len().max(result.len())).ok()?;
 
         let mut list = Vec::new();
+        // `room` is what the encoding may still take, and `place` is where the last match ended in
+        // the base.
         let mut room = result.len() / SHARES;
         let mut place = 0;
         let mut rest = result;
@@ -243,6 +251,7 @@ fn find_near(base: &[u8], place: usize, rest: &[u8], room: usize) -> Option<Matc
         }
 
         if !best.is_empty() {
+            // The doubling may have skipped bytes that match too, so extend the match backwards.
             let before = base[..best.start].iter().rev();
             let pairs = before.zip(rest[..skipped].iter().rev());
             let back = pairs.take_while(|(old, new)| old == new).count();
@@ -256,8 +265,9 @@ fn find_near(base: &[u8], place: usize, rest: &[u8], room: usize) -> Option<Matc
     None
 }
 
-/// Returns whether the search may follow records that only resemble the right ones. That holds at
-/// most once for each doubling of the splices, since finding out takes a pass over the base.
+/// Returns whether the last matches were all short, so that the search may be following bytes that
+/// only resemble the right ones. It returns `true` at most once for each doubling of the list,
+/// since `find_far` then takes a pass over the base.
 fn is_astray(list: &[Splice]) -> bool {
     let is_short = |splice: &Splice| splice.copied.len() < REACH_BYTES;
     let last = list.last_chunk::<3>();

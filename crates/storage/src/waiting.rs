@@ -11,8 +11,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 static HOOK: OnceLock<fn(&mut dyn FnMut())> = OnceLock::new();
 
-/// Longest wait for a lock in place. It exceeds a time slice of the scheduler: on a busy machine, a
-/// holder that was only preempted would otherwise cost a switch of threads.
+/// Longest wait for a lock before the hook is called. It exceeds a time slice of the scheduler: on
+/// a busy machine, a holder that was only preempted would otherwise cost a switch of threads.
 pub const LOCK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// Sets the function that runs all work of this process that may wait for a disk. It is called on
@@ -92,7 +92,8 @@ impl Forecast {
         self.slow.load(Relaxed) > 0
     }
 
-    /// An update that another thread overwrites only makes the forecast less exact.
+    /// Records the duration of a call. An update that another thread overwrites only makes the
+    /// forecast less exact.
     fn note(&self, took: Duration) {
         let slow = self.slow.load(Relaxed);
         if took > self.brief {

@@ -1,4 +1,8 @@
 //! Deltas: the changes that replicas send to each other.
+//!
+//! A *state* is the concurrent values of a key with their causal context. A delta is a small state,
+//! and a replica applies it by a *join*, which merges two states. The encoding is *canonical*:
+//! equal states have equal bytes.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Values that expire.
+//! The TTL of values: when the siblings of a key (its *state*) expire, and what readers get of them
+//! afterwards. An expired value stays in its record until a write replaces it, so readers hide it.
 
 use crate::objects::crdt;
 use crate::objects::value::{State, Value};

@@ -1,4 +1,5 @@
-//! The hash by which replicas compare their states of a key.
+//! The hash by which replicas compare their *states* of a key: its siblings with their causal
+//! context.
 
 use std::fmt;
 
@@ -50,9 +51,10 @@ impl StateHash {
     }
 }
 
+/// Greatest input that is copied to the stack and hashed in one piece.
 const SHORT_BYTES_MAX: usize = 2_048;
 
-/// The parts that are hashed.
+/// Passes the parts of the hash's input to `then`.
 fn with_parts<R>(key: &ObjectKey, state: &[u8], then: impl FnOnce(&[&[u8]]) -> R) -> R {
     let (keyspace, key) = key.name();
     // The constructors of `ObjectKey` limit both lengths.

@@ -1,4 +1,7 @@
 //! The key of an object, and its encoding as a key of the engine.
+//!
+//! The *token* is the hash that places a key on the ring. A keyspace that is emptied continues in a
+//! new *incarnation*, whose number is part of its stored name.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -305,6 +308,7 @@ impl fmt::Display for ObjectKey {
             return Ok(());
         };
 
+        // The sort key of a CRDT's element has a prefix and a kind, which are not shown.
         match sort.strip_prefix(crdt::SORT_PREFIX) {
             Some([_kind, name @ ..]) => write!(f, "{{{}}}", Shown(name)),
             _ => write!(f, "[{}]", Shown(sort)),
@@ -312,7 +316,7 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// The beginning of a user's bytes.
+/// Displays a user's bytes, escaped and cut to their beginning.
 struct Shown<'a>(&'a [u8]);
 
 impl fmt::Display for Shown<'_> {

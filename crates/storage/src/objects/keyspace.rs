@@ -1,4 +1,5 @@
-//! Keyspaces and their incarnations.
+//! The names of keyspaces as they are stored in keys. A keyspace that is emptied continues in a new
+//! *incarnation*, whose number becomes part of the stored name.
 
 use std::cell::Cell;
 use std::cmp::Ordering;

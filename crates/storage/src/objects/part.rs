@@ -1,4 +1,7 @@
-//! Splits states that are too large for one message.
+//! Splits a *state*, the siblings of a key with their causal context, that is too large for one
+//! message.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use bytes::Bytes;
 use dynamokv_vclock::CausalContext;

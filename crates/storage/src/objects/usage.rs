@@ -25,6 +25,7 @@ impl Usage {
     /// Returns the usage of a key with these values.
     pub fn of_values<V: AsRef<[u8]>>(key: &ObjectKey, values: impl IntoIterator<Item = V>) -> Self {
         let lengths = values.into_iter().map(|value| value.as_ref().len());
+        // A lifetime holds the expiry of a counter, set or map, and is no data of the caller.
         let Some(values) = lengths
             .reduce(usize::add)
             .filter(|_| !crdt::is_lifetime(key))

@@ -1,4 +1,8 @@
-//! Values and tombstones, and which of the concurrent values of a key a reader gets.
+//! Values and tombstones, their canonical encoding, and which of the concurrent values of a key a
+//! reader gets.
+//!
+//! A *dot* is the unique id of a write. A *cut* is the time of a last-writer-wins write, which
+//! replaces all earlier values.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,9 +60,9 @@ impl Value {
     }
 }
 
-/// Values that a reader gets, in the order of their dots. Tombstones are left out, and of values
-/// that differ only in time and expiry the newest is returned. Empty for a key that was never written or is
-/// deleted.
+/// Returns the values that a reader gets, in the order of their dots. Tombstones are left out, and
+/// of values that differ only in time and expiry the newest is returned. Empty for a key that was
+/// never written or is deleted.
 #[must_use]
 pub fn visible_values(state: &State) -> Vec<&Value> {
     let mut newest_first: Vec<(usize, &Value)> = state

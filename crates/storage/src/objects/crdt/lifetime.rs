@@ -10,8 +10,15 @@
 //! `;ORIGIN;DELETED;FOLLOWS_DELETE;BRIEF`: two times, and twice `true` or `false`. Format 11 may add
 //! `;SINCE`, a time. A tombstone has it too, and so hides old copies until it is collected.
 //!
+//! A *string* is a value of Redis `SET`, which is stored in the key's counter. A *save* is a string
+//! of `SET ... XX`, and its *origin* is the time of the plain string from which it descends; see
+//! `stamp`. The *sweep* removes the hidden elements in the background. The *grace time* is how long
+//! a tombstone is kept. Formats 10 and 11 are versions of the store's data format.
+//!
 //! Invariant: the lifetime of a string that has ended changes nothing in the next life of its key.
 //! Its tombstone has no grace time, so an old copy may return as a sibling of any later lifetime.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,8 +36,8 @@ pub const LIFETIME_SORT: &[u8] = b"\xffcrdt\x01!";
 /// The beginning of the content type of each of its siblings.
 const LIFETIME: &str = "crdt/lifetime;";
 
-/// What a write has left is due without the usual wait, or a key that expires every few seconds would
-/// never be swept.
+/// Hidden elements of a key that has a new end are due this much earlier. That cancels the usual
+/// wait before a sweep, or a key that expires every few seconds would never be swept.
 const LEFTOVERS_EARLY_MS: u64 = 60_000;
 
 /// Returns whether the key is that of a lifetime.
@@ -44,7 +51,7 @@ pub fn is_lifetime(key: &ObjectKey) -> bool {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_enums)]
 pub enum End {
-    /// No caller has said.
+    /// No caller has set or removed an expiry.
     #[default]
     Unset,
     /// In milliseconds since the Unix epoch.
@@ -113,10 +120,12 @@ impl Lifetime {
     /// Merges the siblings of the item. A state without any gives a lifetime that hides nothing.
     #[must_use]
     pub fn of(state: &State) -> Self {
+        // Decode the siblings, and take back the saves that a delete hides.
         let stored = || siblings(state).filter_map(|it| Some((Self::decode(it)?, it.time)));
         let deleted_ms = stored().map(|(it, _)| it.deleted_ms).max().unwrap_or(0);
         let dated = || stored().map(|(it, written)| (it.without_saves(deleted_ms), written));
 
+        // The last string wins. Of a sibling from before it, only a start remains.
         let last = dated().map(|(it, _)| it);
         let last = last.max_by_key(|it| (it.string_ms, it.first_string_ms()));
         let Self {
@@ -132,6 +141,8 @@ impl Lifetime {
             deletes.filter(|start_ms| string_ms > 0 && start_ms.checked_sub(1) == Some(string_ms));
         let deletes = deletes.chain((deleted_ms > 0).then(|| deleted_ms.saturating_add(1)));
 
+        // The siblings that the last string does not override are *standing*. Those that know that
+        // string are *informed*.
         let dated_standing =
             || dated().filter(|(it, written)| it.overridden(*written, string_ms).is_none());
         let standing = || dated_standing().map(|(it, _)| it);
@@ -162,8 +173,9 @@ impl Lifetime {
             it
         };
 
-        // The sweep deletes only the lifetime of a key without an end, so the additions have none
-        // that the old copy of an earlier delete could give back.
+        // A delete that is older than the sweep's tombstone no longer counts. The sweep deletes
+        // only the lifetime of a key without an end, so the old copy of that delete must not give
+        // the additions an end back.
         let sweeps = siblings(state).filter(|sibling| {
             sibling.is_tombstone() && Self::decode(sibling).is_some_and(|it| it.is_swept)
         });

@@ -1,5 +1,11 @@
-//! A key that is used again after its tombstones were collected early, against an oracle that has
-//! one value and one end. Old copies of its items return at any time, and must change nothing.
+//! A property test of keys that expire and are used again, against an oracle that has one value and
+//! one end. Their tombstones are collected early, and old copies of their items return at any time,
+//! which must change nothing.
+//!
+//! A key has three items here: its *lifetime*, which holds its expiry, a counter, which also holds
+//! the *string* of Redis `SET`, and a field. The *sweep* removes the elements that the lifetime
+//! hides. A *life* is the time from one expiry of the key to the next, and it is *brief* if it has
+//! only strings that expire. See `lifetime`.
 
 use dynamokv_vclock::{Dot, Epoch, HybridTime};
 use proptest::collection::vec;

@@ -8,9 +8,16 @@
 //! - A counter is the sum of the additions that no remove has seen. The coordinator of an addition
 //!   raises the totals of its own actor, under the lock by which it issues the dot.
 //!
+//! A *state* is the siblings of one item with their causal context. A *dot* is the id of a write:
+//! an *actor*, which is a node in one of its epochs, and a counter. The *totals* of a counter are
+//! what each actor has added, and how much of that was removed. The *lifetime* is one more item,
+//! which holds the expiry of the whole key.
+//!
 //! Invariant: a write carries on the totals of all siblings that it replaces; any write but an
 //! addition as [removed](replacing). A whole state thus has the totals of each dot in its context.
 //! A part of one may not, so an actor keeps its epoch only while its record has its totals.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 mod lifetime;
 #[cfg(test)]
@@ -144,10 +151,13 @@ pub(crate) fn widen(
     let is_addition = write.content_type.as_deref().map(without_parameters) == Some(ADDITION);
     let earlier_lives = is_addition.then(|| Stamp::earlier_lives(write, record));
     let is_replaced = |sibling: &Value| {
+        // An addition carries on all totals, so it replaces them. Only those of earlier lifetimes
+        // stay apart.
         if let Some(kept) = &earlier_lives {
             return matches!(Form::of(sibling), Form::Totals | Form::Tombstone)
                 && !kept.contains(&sibling);
         }
+        // A lifetime replaces those that add nothing to it.
         if let Some(lifetime) = Lifetime::decode(write) {
             return Lifetime::decode(sibling)
                 .is_some_and(|other| lifetime.includes(other, sibling.time))

@@ -8,6 +8,10 @@
 //! | that of a [`Lifetime`] | the key has this lifetime, since the time of the note |
 //! | [`FROM`], [`TO`] | a *span*: the key has no elements between these sort keys, except the kept |
 //! | [`KEPT`] | the sort key of an element of the span |
+//!
+//! An *element* is a counter, a member of a set or a field of a map. A counter can also hold a
+//! *string*, the value of Redis `SET`. The *lifetime* is the expiry of the whole key. A *stamp* is
+//! what a sibling records of that lifetime, and *totals* are the additions to a counter.
 
 use dynamokv_vclock::HybridTime;
 

@@ -1,4 +1,5 @@
-//! The forms of the siblings of an element. The content type tells them apart.
+//! The forms of the siblings of an *element*: a counter, a member of a set or a field of a map. The
+//! content type tells them apart.
 //!
 //! | content type | body |
 //! |---|---|
@@ -6,9 +7,12 @@
 //! | `crdt/number` | the decimal number that an import has given a counter |
 //! | `crdt/totals` | [`Totals`] |
 //!
-//! A string or totals may go on with a [`Stamp`]. Where the first two replace totals, their content
-//! type ends with `;removed=` and those totals in hexadecimal. That is the only place in which a
-//! tombstone can keep them.
+//! *Totals* are what each writer has added to a counter, and a *string* is a counter's bytes from
+//! Redis `SET`. The content type of either may continue with a [`Stamp`], which records the expiry
+//! of the key. Where the first two forms replace totals, their content type ends with `;removed=`
+//! and those totals in hexadecimal. That is the only place in which a tombstone can keep them.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::fmt::Write;
 use std::sync::Arc;

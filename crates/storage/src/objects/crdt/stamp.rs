@@ -1,4 +1,8 @@
-//! What the siblings of a counter record of their own lifetime, from format 10 on.
+//! What the siblings of a counter record about the expiry of their key, from data format 10 on.
+//!
+//! A counter holds *additions*, which are stored as the *totals* of each writer, or a *string*, the
+//! value of Redis `SET`. The *lifetime* of a key says when it expires (its *end*), and hides what
+//! was written before it last expired.
 //!
 //! A counter and its [`Lifetime`] are two items, so a reader can meet one without the other.
 //! Strings and additions therefore carry a *stamp* in their content type: `;origin=TIME`, then
@@ -11,6 +15,8 @@
 //! - Additions that a delete has not seen keep the latest end that they have seen.
 //! - An addition leaves the totals from before its lifetime as siblings. Readers hide them, and
 //!   count them again if an extension shows that the key had not expired.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::cmp::Reverse;
 use std::fmt::Write;
@@ -135,6 +141,7 @@ impl Stamp {
         Ok(stamp.after(TOTALS))
     }
 
+    /// Returns the content type `own`, followed by the parameters of this stamp.
     fn after(self, own: &str) -> String {
         let mut text = own.to_owned();
 

@@ -1,5 +1,8 @@
 //! The state of a counter: what each actor has added, and how much of that was removed.
 //!
+//! An *actor* is a node in one of its epochs; a node takes a new epoch when it may have lost
+//! writes. Additions are *live* until a remove has seen them.
+//!
 //! Invariant: every total only rises, and only its actor raises `added`. So two copies merge by
 //! maximum, in any order and any number of times.
 
@@ -18,7 +21,8 @@ struct Entry {
     removed: Sums,
 }
 
-/// No actor lives to make the 2^64 additions that would fill these.
+/// Increments and decrements are summed apart, so that both only rise. An overflow would take 2^64
+/// additions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Sums {
     increments: u128,

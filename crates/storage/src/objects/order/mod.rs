@@ -3,6 +3,11 @@
 //! To *place* a write is to make these choices. They are recorded in a [`Mark`], by which a write
 //! can also replace values that it has not seen: all before a time (its *cut*), for
 //! last-writer-wins, or the other *attempts* of a retried request.
+//!
+//! A *dot* is the unique id of a write, and the *delta* is the write in the form that replicas
+//! merge.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 #[cfg(test)]
 mod tests;
@@ -47,7 +52,8 @@ impl WriteOrder {
         placed.into_delta(dot)
     }
 
-    /// Places a write whose value has the time of the clock after what `record` and `client` know.
+    /// Places a write. `value` comes with the time of the clock, which may be moved past all that
+    /// `record` and `client` know.
     pub(crate) fn place<'a>(
         &self,
         record: &State,

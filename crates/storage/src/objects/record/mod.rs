@@ -7,6 +7,10 @@
 //!
 //! The checksum covers the engine key, the format and everything after the checksum. So a record
 //! under the wrong key counts as damaged, like one with a flipped bit.
+//!
+//! The *state* is the key's siblings with their causal context. The *position* is the epoch and
+//! counter of this node's last write to the key. It is valid only in one *incarnation* of the
+//! store, a number that rises whenever writes may have been lost.
 
 mod sums;
 #[cfg(test)]
@@ -162,7 +166,7 @@ pub(crate) fn decode_hashed(
     Ok((record, hash))
 }
 
-/// The stored checksum, and the bytes that it covers.
+/// Checks the format, and returns the stored checksum and the bytes behind it.
 fn open(bytes: &Bytes) -> Result<(u32, &[u8]), Damage> {
     let (header, body) = bytes.split_first_chunk::<5>().ok_or(Damage::Short)?;
     let [format, sum @ ..] = *header;

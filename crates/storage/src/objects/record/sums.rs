@@ -1,4 +1,5 @@
-//! Checksum and hash of a long record in one pass over its bytes.
+//! Computes the two sums of a long record in one pass over its bytes: the checksum that detects
+//! damage on the disk, and the hash of its state, by which replicas compare it.
 
 use crc_fast::{CrcAlgorithm, Digest};
 use xxhash_rust::xxh3::Xxh3;

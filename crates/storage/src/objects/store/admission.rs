@@ -1,5 +1,8 @@
 //! Checks the memory limit before a write adds keys to the engine, which may keep all its keys in
 //! memory. The program sets that limit with a [`MemoryGate`].
+//!
+//! A key has one entry in the engine for its record, and one more in the store's index if it is
+//! deleted or has a value that expires. A *register* is a linearizable key.
 
 use std::sync::Arc;
 
@@ -25,7 +28,8 @@ impl ObjectStore {
         self.memory.admit(Growth::NewKey, key_bytes)
     }
 
-    /// Asks for the change of a key that had `before` entries in the engine.
+    /// Asks the memory gate before a key gets `state`, if that adds to the `before` entries that it
+    /// has in the engine.
     pub(super) fn admit(
         &self,
         key: &ObjectKey,

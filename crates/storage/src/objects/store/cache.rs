@@ -1,6 +1,10 @@
 //! Cache of recently used records, since a put reads before it writes. Records are cached as the
 //! engine stores them and decoded at each use. This takes a third of the overhead of decoded
 //! records, and decoding takes as long as copying them would.
+//!
+//! An *engine key* is the key of a record in the engine. A *fingerprint* is 8 bytes of the hash of
+//! a record's state, which may stay after the record is evicted. A *register* is a linearizable
+//! key.
 
 use bytes::Bytes;
 use quick_cache::Weighter;
@@ -64,13 +68,15 @@ impl RecordCache {
         self.0.is_some()
     }
 
-    /// Unlike [`get`](Self::get), this does not count as a use.
+    /// Returns whether the cache knows the key. Unlike [`get`](Self::get), this does not count as a
+    /// use.
     pub(super) fn contains(&self, engine_key: &[u8]) -> bool {
         self.0.as_ref().is_some_and(|parts| {
             parts.records.contains_key(engine_key) || parts.absent.contains_key(engine_key)
         })
     }
 
+    /// Returns `None` if the cache does not know the key, and `Some(None)` if it has no record.
     pub(super) fn get(&self, engine_key: &[u8]) -> Option<Entry> {
         let parts = self.0.as_ref()?;
         let record = parts.records.get(engine_key);
@@ -140,6 +146,7 @@ struct Bulk;
 
 impl Weighter<EngineKey, Cached> for Bulk {
     fn weight(&self, engine_key: &EngineKey, cached: &Cached) -> u64 {
+        // An eighth is added, since allocators round sizes up.
         let rounded_up = cached.record.len() / 8;
         (engine_key.len() + cached.record.len() + rounded_up + ENTRY_BYTES) as u64
     }

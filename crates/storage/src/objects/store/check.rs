@@ -1,5 +1,8 @@
 //! Scrubbing and verification: look for damaged records in a running store, or in one that is
 //! closed.
+//!
+//! The family `objects` has the records of objects, and behind them, from `BEYOND_ALL` on, those of
+//! *registers* (linearizable keys). An *engine key* is the key of a record in the engine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,6 +112,7 @@ impl ObjectStore {
             found.records += 1;
             found.bytes += (engine_key.len() + stored.len()) as u64;
             if let Err(damaged) = read(&engine_key, &stored) {
+                // The cache must no longer confirm the hash of a record that cannot be read.
                 self.cache.remove_fingerprint(&engine_key);
                 self.meters.count_damaged();
                 found.damaged.push(damaged);
@@ -155,7 +159,8 @@ impl ObjectStore {
 }
 
 impl VerifyReport {
-    /// A family whose unreadable parts all have a name is not cut short.
+    /// Stores the losses of the engine. A family leaves `cut_short` if they name the keys of all
+    /// its unreadable parts.
     fn add_losses(&mut self, losses: Vec<Loss>) {
         let mut unnamed = BTreeMap::<Family, usize>::new();
         for (family, _) in &self.cut_short {
@@ -171,6 +176,7 @@ impl VerifyReport {
         self.losses = losses;
     }
 
+    /// Counts and checks one entry of the engine.
     fn take(&mut self, snapshot: &dyn Snapshot, family: &Family, key: &Bytes, value: &Bytes) {
         if *family == Family::OBJECTS {
             self.records += 1;
@@ -235,6 +241,7 @@ fn read_encoded<'a>(
     let Ok(key) = ObjectKey::decode(engine_key) else {
         return Err(damaged(None, Damage::Key));
     };
+    // `records` returns a record that the engine has lost as an empty one.
     if stored.is_empty() {
         return Err(damaged(Some(key), Damage::Disk));
     }

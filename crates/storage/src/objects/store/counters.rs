@@ -15,8 +15,8 @@ pub struct Counters {
     pub siblings_max: u64,
     /// Greatest number of context entries after a write.
     pub context_entries_max: u64,
-    /// Issued epochs: one for the first put to a key, and for the first put after its position
-    /// became void.
+    /// Issued epochs. The node takes one for its first put to a key, and again whenever it can no
+    /// longer trust its counter of writes to that key, as after a crash.
     pub epochs_taken: u64,
 }
 
@@ -42,6 +42,7 @@ impl Meters {
         self.epochs_taken.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Raises the maxima to the sizes of a state that is written.
     pub(super) fn see(&self, siblings: usize, context_entries: usize) {
         raise(&self.siblings_max, siblings as u64);
         raise(&self.context_entries_max, context_entries as u64);

@@ -9,6 +9,10 @@
 //!
 //! An index of live items on disk would not do: RocksDB steps over each deleted entry of an index
 //! until it has compacted them.
+//!
+//! A *walk* reads a range of items from a snapshot. An *engine key* is the key of a record in the
+//! engine. The runs are divided into *stripes* by the token of their key, as the locks of keys are.
+//! The *generation* counts the openings of the store.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -159,6 +163,7 @@ impl DeadRuns {
         output
     }
 
+    /// Runs `work` on a stripe, and adds the change of its memory to the total.
     fn accounted<R>(&self, stripe: &Mutex<Runs>, work: impl FnOnce(&mut Runs) -> R) -> R {
         let mut runs = stripe.lock();
         let before = runs.bytes;
@@ -184,7 +189,8 @@ impl DeadRuns {
             return;
         };
 
-        // Of the runs that can just pay, only so many go that the eighth is full.
+        // The rent is the credit of the richest run in the poorest eighth. Of the runs with exactly
+        // that credit, only as many go as fill the eighth.
         let (poorer, &mut rent, _) = credits.select_nth_unstable(last);
         surplus -= poorer.iter().filter(|credit| **credit < rent).count();
         for runs in &self.stripes {
@@ -303,6 +309,7 @@ impl Runs {
         self.insert(run);
     }
 
+    /// Cuts the key of a live item out of the run that contains it.
     fn split(&mut self, engine_key: &Bytes) {
         let run = self.at_or_before(engine_key);
         let Some(run) = run.filter(|run| run.end > *engine_key).cloned() else {

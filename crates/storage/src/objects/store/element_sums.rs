@@ -2,10 +2,12 @@
 //!
 //! The live elements are cut into *spans*. The hash of an element decides whether a span ends
 //! behind it, as in content-defined chunking. So replicas cut at the same places wherever their
-//! elements are equal, and a difference moves no other cut. The sum of a span is kept until a
-//! record in it is written or deleted, or a value in it expires.
+//! elements are equal, and a difference moves no other cut. The *sum* of a span is its count and
+//! its hash. It is kept until a record in the span is written or deleted, or a value in it expires.
 //!
 //! Invariant: once a write has returned, no sum that lacks it is kept, or will be.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -19,7 +21,7 @@ use super::{ItemRange, ObjectStore, ScannedRecord};
 use crate::objects::crdt::{Content, siblings};
 use crate::{ObjectKey, Result, hide_expired, lives_until, planted};
 
-/// Work is measured in bytes. A record takes so many beside its own.
+/// The work of reading is measured in bytes. A record counts as this many besides its own.
 const RECORD_WORK: usize = 256;
 /// The mean work of a span: about 700 short members.
 const SPAN_WORK: usize = 256 << 10;
@@ -155,6 +157,8 @@ impl Span {
 
             self.count += u64::from(Content::of(&state)?.is_present());
             self.hash ^= record.hash.0;
+            // The chance of a cut grows with the work of the record, so a span has about
+            // `SPAN_WORK`.
             is_last |= record.hash.0 as usize % SPAN_WORK < work;
         }
 
@@ -184,7 +188,7 @@ impl ElementSums {
         }
     }
 
-    /// Likewise, for any record with this token.
+    /// Notes that any record with this token may have changed.
     pub(super) fn forget_token(&self, token: Token) {
         // The length of a keyspace follows the token, and is less than this byte.
         let start = token.0.to_be_bytes().to_vec();
@@ -192,7 +196,7 @@ impl ElementSums {
         self.0.lock().forget(&(start.into()..end.into()));
     }
 
-    /// Likewise, for any records.
+    /// Notes that any record may have changed.
     pub(super) fn forget_all(&self) {
         let mut spans = self.0.lock();
         spans.reads.clear();

@@ -54,6 +54,7 @@ impl Epochs {
         meta::stage_number(&mut batch, LEASE_END_ENTRY, end);
         sync.write(batch)?;
         sync.sync_now()?;
+        // The random bits keep epochs apart if an old copy of the disk repeats a block.
         let random = xxh3_64_with_seed(&first.to_be_bytes(), self.seed) as u32;
         let mut block = EpochLease::new(first, end, random).map_err(|_| Error::EpochsExhausted)?;
         let epoch = block.next().ok_or(Error::EpochsExhausted)?;

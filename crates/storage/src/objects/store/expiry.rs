@@ -1,4 +1,8 @@
-//! Finds objects with expired values. The node decides who deletes them.
+//! Finds objects with expired values, through the store's [index](super::index) of expiry times. It
+//! deletes none: the node decides which replica does.
+//!
+//! The upper half of that index, from `LIFETIMES` on, has the *lifetimes*: the items that hold the
+//! expiry of a whole counter, set or map.
 
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
@@ -91,8 +95,9 @@ impl ObjectStore {
         Ok((found, next))
     }
 
-    /// Returns whether the entry is that of the object's state. Deletes it otherwise: the record was
-    /// deleted with its partition, or was unreadable when it was replaced.
+    /// Returns whether the index entry with this time matches the object's state. Otherwise it
+    /// deletes the entry: the record was deleted with its partition, or was unreadable when it was
+    /// replaced.
     fn is_due(&self, key: &ObjectKey, expires_ms: u64) -> Result<bool> {
         let checked = self.update_locked(key, |state, update| {
             let indexed = state.map(|(state, _)| Indexed::of(key, state));

@@ -1,4 +1,5 @@
-//! Eight bytes of the hash of each recently used state.
+//! A table of *fingerprints*: eight bytes of the hash of each recently used state (the siblings of
+//! a key). It is part of the record cache.
 //!
 //! A read asks the second replica only whether its state has a certain hash. This table answers
 //! that for far more keys than the cache has records, so a read waits for one disk and not for two.
@@ -19,6 +20,7 @@ const EMPTY: u64 = 0;
 
 /// A direct-mapped cache. `put` needs the lock of the key, and `clear` the locks of all keys.
 pub(super) struct Fingerprints {
+    /// The slots, in chunks that are allocated at their first use.
     chunks: Box<[OnceLock<Box<[AtomicU64]>>]>,
     /// Bytes of records to pass over before the next look at the size of the cache, so that a store
     /// with little data needs no table. All slots are empty until this is 0.
@@ -50,13 +52,15 @@ impl Fingerprints {
         let skip = |left: usize| match left {
             0 => None,
             _ if left > record_bytes => Some(left - record_bytes),
-            // Overwrites have not made the cache larger.
+            // The count has run out. Overwrites did not make the cache larger, so count again what
+            // it still lacks of the table's size.
             _ => Some(self.bytes().saturating_sub(cached_bytes() + record_bytes)),
         };
         let skipped = self
             .bytes_to_skip
             .try_update(Ordering::Relaxed, Ordering::Relaxed, skip);
 
+        // The update fails only if nothing is left to skip, and then the table is in use.
         if skipped.is_err()
             && let Some(index) = self.index(engine_key)
         {
@@ -72,7 +76,8 @@ impl Fingerprints {
         }
     }
 
-    /// Repeated calls are O(1), since a membership change purges many ranges in a row.
+    /// Empties all slots. Repeated calls are O(1), since a membership change purges many ranges in
+    /// a row.
     pub(super) fn clear(&self) {
         if self.bytes_to_skip.swap(self.bytes(), Ordering::Relaxed) > 0 {
             return;

@@ -1,5 +1,7 @@
-//! Records that a scrub or the engine has found damaged on the disk, where the record cache may
-//! still hide that.
+//! Handles records that a scrub or the engine has found damaged on the disk. The record cache may
+//! still have an intact copy, which hides the damage from readers and can mend it.
+//!
+//! The engine keys from `BEYOND_ALL` on are those of *registers*, the linearizable keys.
 
 use bytes::Bytes;
 

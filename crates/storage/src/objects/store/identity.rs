@@ -89,6 +89,8 @@ impl Format {
             meta::stage_number(&mut batch, FORMAT_ENTRY, needed);
             sync.write(batch)?;
             self.current.store(needed, Ordering::Release);
+            // The releases that need the old format of the engine's files now refuse the store
+            // anyway.
             if needed >= KEYSPACE_INCARNATIONS_FORMAT {
                 sync.engine().hold_format(false);
             }

@@ -4,6 +4,9 @@
 //! the key of the record. An expiring object has an entry behind all of them: nine bytes 0xff, the
 //! time at which its next value expires (8 bytes, big-endian), and the key of the record.
 //! A [`Lifetime`] has such an entry for the time at which it is due, plus [`LIFETIMES`].
+//!
+//! To *stage* a change is to add it to a batch. A *lifetime* is the item that holds the expiry of a
+//! whole counter, set or map.
 
 use std::ops::Bound;
 
@@ -18,7 +21,8 @@ use crate::objects::expiry::next_expiry;
 use crate::objects::key::ObjectKey;
 use crate::objects::value::State;
 
-/// Keeps the entries of lifetimes apart. They may wait for a member, and must not delay the others.
+/// Added to the time of a lifetime, so that these entries sort behind all others. Their sweep may
+/// wait for another node, and must not delay the others.
 pub(super) const LIFETIMES: u64 = 1 << 63;
 
 /// What the index has of one object.

@@ -1,4 +1,7 @@
 //! Reads the items of a partition key, and finds partition keys.
+//!
+//! An *engine key* is the key of a record in the engine; those of one partition key's items are
+//! adjacent. A *walk* decodes each record for its callback, and a *skim* lets the callback choose.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -134,6 +137,7 @@ impl StoreSnapshot<'_> {
             let rest = bounds.after(after.as_ref());
             let entries = self.snapshot.range(&Family::OBJECTS, rest)?;
 
+            // At the first readable item of a key, stop and seek behind its other items.
             let mut passed = None;
             self.pass_encoded(entries, |record| {
                 look(record)?;

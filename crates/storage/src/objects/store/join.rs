@@ -1,4 +1,8 @@
 //! Joins of states from other replicas: one key in a batch, or several that share one.
+//!
+//! A *join* merges a *state*, the siblings of a key with their causal context, into the stored one.
+//! To *stage* it is to add it to a batch. The *position* is the id (*dot*) of this node's last
+//! write to the key. The *claim* of a batch says how much of a nearly full disk it may use.
 
 use std::sync::atomic::Ordering;
 
@@ -36,7 +40,7 @@ struct StagedJoin {
     /// `None` if there is nothing to write.
     staged: Option<Staged>,
     change: Change,
-    /// Before and after.
+    /// The keys and bytes that the record counts for, before and after the join.
     usage_before: Usage,
     usage_after: Usage,
     claim: Claim,
@@ -132,6 +136,8 @@ impl ObjectStore {
         for (key, incoming) in entries {
             joins.push(self.stage_join(&mut batch, key, *incoming)?);
         }
+        // The batch gets the least claim of its writes, so that no put uses the reserve of a
+        // delete.
         let written = joins.iter().filter(|join| join.staged.is_some());
         batch.set_claim(written.map(|join| join.claim).min().unwrap_or_default());
         let staged = joins.iter_mut().filter_map(|join| join.staged.take());
@@ -177,6 +183,8 @@ impl ObjectStore {
         let removal = Removal::of(&stored.state, incoming.state);
         let mut state = stored.state;
         let changed = join_states(&mut state, incoming.state);
+        // If the join has taken away this node's totals of a counter, it must not count on from
+        // lower ones, and so needs a new epoch.
         let position = position.filter(|_| own_totals.is_none_or(|own| own.are_in(&state)));
         let claim = Removal::claim(removal, &engine_key, &state);
         let claim = self.claim_with_loans(key.token(), claim);

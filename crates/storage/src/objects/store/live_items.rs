@@ -1,4 +1,10 @@
 //! Reads the items of a partition key without the [runs](super::dead_runs) of dead ones.
+//!
+//! A *dead* item is deleted or expired, and a *run* is a span of keys with only such items, which a
+//! *walk* over the items skips in one step. This file finds the runs, during walks and after
+//! deletes. A *streak* is a series of deletes of adjacent items, as of a queue.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::collections::VecDeque;
 use std::ops::{Bound, ControlFlow};
@@ -201,12 +207,14 @@ impl Found {
         }
     }
 
+    /// Adds a known run that the walk has skipped. Its records are counted already.
     fn pass(&mut self, mut known: Run) {
         known.records = 0;
         self.extend(known.clone());
         self.known = Some(known);
     }
 
+    /// Ends the open run. It is kept if it is long enough, or extends a known one.
     fn end_run(&mut self) {
         let known = self.known.take();
         let is_news = |run: &Run| known.map_or(run.records >= RECORDS_MIN, |known| known != *run);

@@ -2,6 +2,12 @@
 //!
 //! A full node may have to store a little more before a membership change can take data from it.
 //! Puts get no loan, and enough stays free for deletes and for compaction.
+//!
+//! The *reserve* is the disk space that ordinary writes must leave free, and the *claim* of a write
+//! says how much of it the write may use. A *join* stores what another replica has sent, and a
+//! *register* is a linearizable key.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

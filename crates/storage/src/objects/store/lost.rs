@@ -1,4 +1,8 @@
-//! Records that the engine has [lost](Loss) and can name.
+//! Records that the engine has [lost](Loss), but whose keys it knows. The store lists them for
+//! repair, and its scans return them as damaged records instead of skipping them.
+//!
+//! A *register* is a linearizable key; its engine key begins with `BEYOND_ALL`. The *confirmation*
+//! of a tombstone says that all replicas have it.
 
 use std::collections::VecDeque;
 use std::ops::{Bound, RangeBounds};
@@ -116,6 +120,7 @@ struct Records<'a> {
     end: Bound<Bytes>,
     /// Engine keys of the losses that were known at the last look, sorted.
     lost: Vec<Bytes>,
+    /// The entries to return before the next read.
     ready: VecDeque<Result<(Bytes, Bytes)>>,
 }
 

@@ -1,4 +1,8 @@
 //! Small named entries in the family `meta`, each with a checksum.
+//!
+//! They hold what the store and its user know about themselves, such as the format and the node id.
+//! To *stage* an entry is to add it to a batch. `seal` adds the checksum and `open` checks it; the
+//! records of linearizable keys use both too.
 
 use std::ops::Bound;
 
@@ -27,6 +31,7 @@ pub(super) fn read(engine: &dyn Engine, owner: Owner, name: &str) -> Result<Opti
         .ok_or_else(|| Error::DamagedMeta { entry: name.into() })
 }
 
+/// Returns the values of the entries whose names begin with `prefix`; `None` for a damaged one.
 pub(super) fn read_all(
     engine: &dyn Engine,
     owner: Owner,

@@ -1,4 +1,9 @@
 //! The versioned object store: replicated states by key, over any engine.
+//!
+//! This file has [`ObjectStore`], its opening and closing, and its own durable entries; the modules
+//! below add its other methods. A *state* is the siblings of a key with their causal context. A
+//! *put* is a new write, and a *join* merges a state from another replica. A *dot* is the unique id
+//! of a write: a node, an *epoch* and a counter. A *stripe* is one of the locks of keys.
 
 mod admission;
 mod bounds;
@@ -509,7 +514,7 @@ impl ObjectStore {
             || self.sync_failures_voided.load(Ordering::Acquire) != self.sync.sync_failures()
     }
 
-    /// Every stripe must be locked.
+    /// Raises the incarnation durably, which voids all positions. Every stripe must be locked.
     fn begin_incarnation(&self) -> Result<()> {
         self.refuse_if_closed()?;
         let sync_failures = self.sync.sync_failures();

@@ -33,8 +33,8 @@ pub struct StoreOptions {
     /// Memory for recently used records in bytes, in addition to the engine's own caches. Default
     /// 0, which turns the cache off.
     pub cache_bytes: usize,
-    /// Random seed for epochs. It must differ between openings of a restored copy, so take it from
-    /// the operating system in production.
+    /// Random seed for epochs, which make the ids of this node's writes unique. It must differ
+    /// between openings of a restored copy, so take it from the operating system in production.
     pub random_seed: u64,
 }
 

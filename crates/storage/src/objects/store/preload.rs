@@ -17,9 +17,9 @@ use crate::{ObjectKey, Result};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RecordKind {
-    /// That of [`ObjectStore::get`].
+    /// The record of an eventually consistent key, which [`ObjectStore::get`] reads.
     Object,
-    /// That of [`ObjectStore::register`].
+    /// The record of a linearizable key, which [`ObjectStore::register`] reads.
     Register,
 }
 
@@ -55,13 +55,15 @@ impl ObjectStore {
         });
     }
 
-    /// As [`preload`](Self::preload), if that needs no wait for the disk. Returns whether it did.
+    /// As [`preload`](Self::preload), if that needs no wait for the disk. Returns `false` if it
+    /// does.
     pub fn try_preload(&self, kind: RecordKind, key: &ObjectKey) -> bool {
         self.preload_by(kind, key, |engine_key| {
             self.engine().try_get(&Family::OBJECTS, engine_key)
         })
     }
 
+    /// Loads a record with `read`. Returns `false` if that is pending.
     pub(super) fn preload_by(
         &self,
         kind: RecordKind,
@@ -69,6 +71,7 @@ impl ObjectStore {
         read: impl Fn(&[u8]) -> Poll<Result<Option<Bytes>>>,
     ) -> bool {
         kind.with_engine_key(key, |engine_key| {
+            // The value in a key's lock counts the writers that have taken it.
             let writers_before = self.stripes.try_lock(key.token()).map(|lock| *lock);
             let get = |at: &[u8]| match read(at) {
                 Poll::Ready(read) => read.map_err(|_| Unread::Failed),

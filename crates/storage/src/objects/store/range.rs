@@ -1,4 +1,8 @@
-//! Operations on all records of a token range.
+//! Operations on all records of a token range: counts them, or *purges* them, which deletes them
+//! without tombstones.
+//!
+//! A *position* is the id of this node's last write to a key. A *stripe* is one of the locks of
+//! keys.
 
 use std::sync::atomic::Ordering;
 
@@ -132,6 +136,7 @@ impl ObjectStore {
         let (found, next) = self.records_of(&is_purged, range, limit_records)?;
 
         let mut batch = Batch::new();
+        // All items of a partition key share one entry in the key index.
         let keys = found.iter().map(|(key, _)| ObjectKey::decode(key));
         let keys: Vec<ObjectKey> = keys.flatten().collect();
         for of_key in keys.chunk_by(|one, other| one.representative() == other.representative()) {
@@ -153,6 +158,8 @@ impl ObjectStore {
                         new: None,
                     });
                 }
+                // It is unknown whether a damaged record is a tombstone, so any entry of one is
+                // deleted.
                 Err(_) => {
                     batch.delete(&Family::TOMBSTONES, engine_key.clone());
                 }
@@ -197,7 +204,8 @@ impl ObjectStore {
         Ok((found, None))
     }
 
-    /// Writes a batch that deletes records. Every stripe must be locked.
+    /// Writes a batch that deletes records. Every stripe must be locked. A failed deletion may yet
+    /// take effect after a restart, which `drops_in_doubt` notes.
     fn drop_records(&self, batch: Batch) -> Result<WriteSeq> {
         self.sync.admit(&batch)?;
         self.sync

@@ -1,4 +1,7 @@
 //! Reads of single keys, through the cache.
+//!
+//! A *state* is the siblings of a key with their causal context. A record is *warm* if the cache
+//! has it. Its *position* is the id of this node's last write to the key.
 
 use bytes::Bytes;
 
@@ -90,6 +93,7 @@ impl ObjectStore {
         Ok(stored)
     }
 
+    /// Returns `None` if the cache does not know the key.
     fn load_warm(&self, engine_key: &[u8]) -> Option<Stored> {
         let Some(cached) = self.cache.get(engine_key)? else {
             return Some(Stored::default());
@@ -190,8 +194,8 @@ impl Stored {
         }
     }
 
-    /// Computed on demand, since hashing a large state costs as much as reading it, and reads need
-    /// no hash.
+    /// Returns the hash of the state. It is computed on demand, since hashing a large state costs
+    /// as much as reading it, and reads need no hash.
     pub(super) fn hash(&self, key: &ObjectKey) -> Option<StateHash> {
         match &self.found {
             Found::Nothing => None,

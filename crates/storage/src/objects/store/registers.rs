@@ -1,8 +1,13 @@
 //! Records of registers: the keys of linearizable keyspaces.
 //!
 //! They are in the family `objects`, behind all objects, so that no Merkle tree, hint or transfer
-//! meets them. Their content and their order are those of the caller. A write takes the lock of
-//! its key only against a [preload](super::preload). Large records are [spliced](super::spliced).
+//! meets them. The store treats their content as opaque bytes, and the caller orders the writes of
+//! a key. A write takes the lock of its key only against a [preload](super::preload) into the
+//! cache.
+//!
+//! A large record is [spliced](super::spliced): it has a *base*, which is an earlier version, and a
+//! *head* with the changes since. The *claim* of a write says how much of a nearly full disk it may
+//! use.
 
 use std::ops::{Bound, ControlFlow};
 use std::task::Poll;
@@ -36,7 +41,7 @@ pub struct Presence {
 }
 
 impl Presence {
-    /// Gives the register an entry, which is safe whatever it holds.
+    /// Gives the register an entry in the key index, which is safe whatever it holds.
     const UNKNOWN: Self = Self {
         had_value: false,
         has_value: true,
@@ -292,6 +297,7 @@ impl ObjectStore {
     ) -> Result<Result<Option<Bytes>, Damage>, E> {
         Ok(match get(engine_key)? {
             Some(stored) => open(engine_key, &stored, get)?.map(Some),
+            // A base without its head is a damaged record, not a missing key.
             None if self.has_splices() && get(&base_key(engine_key))?.is_some() => {
                 Err(Damage::Short)
             }

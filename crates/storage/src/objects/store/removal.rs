@@ -1,4 +1,7 @@
 //! Recognises changes that only delete values. They may use the reserve of a full disk.
+//!
+//! The *reserve* is the disk space that ordinary writes must leave free. The *claim* of a change
+//! says how much of it the change may use, and is greater if the change frees space.
 
 use crate::engine::Claim;
 use crate::objects::value::State;

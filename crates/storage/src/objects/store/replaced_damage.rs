@@ -1,4 +1,5 @@
-//! Damaged records that a write has replaced. The new record may lack other writes to the key.
+//! Remembers the keys whose damaged record a write has replaced. The new record may lack other
+//! writes to the key, until the node has fetched them from the other replicas.
 //!
 //! The family `meta` has an entry for each of them, written in one batch with the new record.
 
@@ -20,13 +21,14 @@ use crate::objects::key::ObjectKey;
 /// The keys of such records, until they are complete again.
 pub(super) struct ReplacedDamage {
     keys: Mutex<BTreeMap<(Token, Bytes), ObjectKey>>,
-    /// Spares readers the lock.
+    /// Whether there are any keys. It spares readers the lock.
     any: AtomicBool,
 }
 
 const ENTRY: &str = "replaced-damage/";
 
-/// An item's entry has a hash of its sort key too, since all items of a partition key have one token.
+/// Returns the name of a key's meta entry. That of an item has a hash of its sort key too, since
+/// all items of a partition key have one token.
 fn entry(key: &ObjectKey) -> String {
     let token = key.token().0;
     match key.sort() {

@@ -1,4 +1,6 @@
 //! Reads the objects of a token range page by page.
+//!
+//! A *state* is the siblings of a key with their causal context.
 
 use dynamokv_ring::TokenRange;
 
@@ -58,6 +60,7 @@ impl ObjectStore {
                     page.entries.push((key, state));
                 }
                 Err(damaged) => {
+                    // The cache must no longer confirm the hash of a record that cannot be read.
                     self.cache.remove_fingerprint(&engine_key);
                     self.meters.count_damaged();
                     last.clone_from(&damaged.key);

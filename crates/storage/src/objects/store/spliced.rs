@@ -1,4 +1,5 @@
-//! Large records of registers, of which a write stores only what has changed. From format 11 on.
+//! Large records of registers (linearizable keys), of which a write stores only what has changed,
+//! as *splices*: new bytes, and ranges to copy from an older version. From data format 11 on.
 //!
 //! Such a record has two entries. Its *base* is an earlier version, and lies behind all registers.
 //! Its *head* is in the place of the record, and has the splices that make it from the base. Each
@@ -62,6 +63,7 @@ impl Head {
         let repeated = splices.encoded_len().saturating_sub(change.encoded_len());
         let repeated_len = self.repeated_len + repeated as u64;
 
+        // A base of which less than half is still used wastes space.
         let is_base_used = splices.copied_len() as u64 >= self.base_len / 2;
         (is_base_used && repeated_len < new.len() as u64).then_some(Self {
             base_len: self.base_len,

@@ -65,7 +65,8 @@ fn lock_to_write(stripe: &Mutex<u64>) -> KeyLock<'_> {
     writers
 }
 
-/// Uses the low bits, since keys of one partition have the same high ones.
+/// Returns the stripe of a token. It uses the low bits, since keys of one partition have the same
+/// high ones.
 pub(super) fn stripe(token: Token) -> usize {
     token.0 as usize % STRIPES
 }

@@ -1,4 +1,5 @@
-//! Counts the tombstones of a store: the [index](super::index) once, in steps, and then each change.
+//! Counts the tombstones of a store. After an opening it reads their [index](super::index) once, in
+//! steps, while writes go on. From then on each write updates the count.
 //!
 //! Invariant: the count is that of the tombstones before the key that the steps have reached.
 
@@ -70,6 +71,7 @@ impl ObjectStore {
             return Ok(false);
         }
 
+        // No write is in progress at this moment, so each change is in the snapshot or in `missed`.
         let (from, snapshot) = self.quiescent_snapshot(|| {
             let mut progress = progress.lock();
             progress.missed = Some(Vec::new());

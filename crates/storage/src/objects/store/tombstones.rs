@@ -3,6 +3,9 @@
 //! The value of a tombstone's entry in the [index](super::index) is empty, or confirms that all
 //! owners have exactly this state and no other member holds an older one. Any change of the state
 //! deletes the confirmation.
+//!
+//! A *state* is the siblings of a key with their causal context; it is named here by its hash. A
+//! confirmed tombstone is deleted after the *grace time*.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use dynamokv_ring::TokenRange;

@@ -1,4 +1,8 @@
 //! Snapshots of the store, and scans over them with hashes.
+//!
+//! A *walk* checks and decodes each record, and passes it to a callback with the hash of its
+//! *state*, the siblings of its key. A *skim* passes the records undecoded, and the callback
+//! decodes those that it needs.
 
 use std::ops::ControlFlow;
 

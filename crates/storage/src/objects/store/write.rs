@@ -7,6 +7,8 @@
 //! To *stage* a record is to add it to a batch. The *position* is the last dot that this node has
 //! issued for the key. It is *in doubt* after a failed write, which may yet reappear from the disk.
 //! An *element* is a counter, a member of a set or a field of a map; see [`crdt`].
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 use std::sync::atomic::Ordering;
 
@@ -167,6 +169,8 @@ impl ObjectStore {
         let stored = self
             .load(key, &engine_key)
             .map_err(Error::before_the_write)?;
+        // No client merges the siblings of an element, so its write also replaces some that it has
+        // not read.
         let widened = is_element.then(|| crdt::widen(&stored.state, &value, client, order));
         let client = widened.as_ref().unwrap_or(client);
         let mut placed = order.place(&stored.state, value, client, self.has_marks());
@@ -211,6 +215,8 @@ impl ObjectStore {
         let removal = Removal::of(&stored.state, &delta);
         let mut state = stored.state;
         join_states(&mut state, &delta);
+        // If the join has taken away this node's totals of a counter, it must not count on from
+        // lower ones. So the position is dropped, and the next put takes a new epoch.
         let keeps_epoch = own_totals.is_none_or(|own| own.are_in(&state));
         self.check_context(key, entries_before, state.context())?;
         self.admit(key, &engine_key, engine_entries, &state)?;
@@ -372,6 +378,8 @@ impl ObjectStore {
         }
     }
 
+    /// Returns a stored position, unless it is from an earlier incarnation of the store and so
+    /// void.
     pub(super) fn valid_position(&self, position: Option<Stamped>) -> Option<Position> {
         #[cfg(feature = "planted-bugs")]
         if planted::is("epoch-reused") {
@@ -513,8 +521,9 @@ impl ObjectStore {
         Ok(())
     }
 
-    /// Above the limits, a put is still accepted if it leaves no more than there was. Joins have no
-    /// limits, so such puts are needed to merge what they brought together.
+    /// Checks the number and size of the siblings after a put. Above the limits, a put is still
+    /// accepted if it leaves no more than there was. Joins have no limits, so such puts are needed
+    /// to merge what they brought together.
     fn check_siblings(
         &self,
         key: &ObjectKey,
@@ -560,8 +569,8 @@ impl ObjectStore {
         Ok(())
     }
 
-    /// A put that adds nothing to an oversized context is accepted, since it may reduce the key's
-    /// siblings.
+    /// Checks the size of the context after a put. One that adds nothing to an oversized context is
+    /// accepted, since it may reduce the key's siblings.
     fn check_context(
         &self,
         key: &ObjectKey,

@@ -4,6 +4,10 @@
 //! 2. Each step reads some records, and adds their entries.
 //! 3. A meta entry marks the index as complete. It follows all entries in the log, so a crash cannot
 //!    keep it and lose them. A build that a restart has interrupted begins again.
+//!
+//! The key index has an entry for each key with a value, so that listings need not read all
+//! records. A *register* is a linearizable key. An *engine key* is the key of a record in the
+//! engine.
 
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
@@ -150,6 +154,7 @@ fn needed_keys(
     register_has_value: RegisterHasValue<'_>,
     mut note: impl FnMut(RecordKind, ObjectKey, bool),
 ) -> Result<Option<Bytes>> {
+    // The bases of large registers lie behind all records, and are no keys of their own.
     let first_base = base_key(&BEYOND_ALL);
     let rest = (Bound::Included(from), Bound::Excluded(&*first_base));
     let mut bytes = 0;
@@ -165,6 +170,7 @@ fn needed_keys(
         let Some(LostRecord { key, is_register }) = LostRecord::at(&engine_key) else {
             continue;
         };
+        // All items of a partition key share one entry.
         let found = (is_register, key.representative());
         if last.as_ref() == Some(&found) {
             continue;

@@ -1,4 +1,5 @@
-//! The bytes of the entries of the [key index](super).
+//! The bytes of the entries of the [key index](super), which lists the keys of each partition by
+//! keyspace and name. *Registers* are linearizable keys, and *objects* are all others.
 //!
 //! An entry has an empty value. Its key is eight bytes 0xff, a byte for objects (0xfd) or registers
 //! (0xfe), the partition (4 bytes, big-endian), the length of the keyspace's stored name (1 byte),
@@ -10,6 +11,7 @@ use dynamokv_ring::{PartitionId, Token, TokenRange};
 use crate::objects::store::RecordKind;
 use crate::{Keyspace, ObjectKey};
 
+/// Sorts the entries behind those of tombstones, which begin with a token and share their family.
 const BEHIND_TOKENS: [u8; 8] = [0xff; 8];
 const OBJECTS: u8 = 0xfd;
 const REGISTERS: u8 = 0xfe;

@@ -5,8 +5,12 @@
 //! partition, keyspace and key. It lies in the family `tombstones`, behind the tombstones. An entry
 //! changes in one batch with its record, and only when the key is created or deleted.
 //!
+//! To *stage* a change is to add it to a batch. A *stripe* is one of the locks of keys.
+//!
 //! Invariant: once the index is [complete](build), no record with a value lacks its entry. An entry
 //! may outlast its record, so readers check what they find.
+//!
+//! `planted::is` switches on a deliberate bug, and only in tests.
 
 mod build;
 mod entry;
@@ -34,12 +38,14 @@ const COMPLETE_ENTRY: &str = "key-index";
 /// The number of [versions](ObjectStore::objects_version) that partitions and keyspaces share.
 const VERSIONS: usize = 4_096;
 
+/// What the store keeps in memory about the index.
 pub(super) struct KeyIndex {
     /// 0 while writes keep no index. Changes only while every stripe is locked.
     partitions: AtomicU32,
     is_complete: AtomicBool,
     /// The engine key at which a build continues; `None` if the next one begins anew.
     built_until: Mutex<Option<Bytes>>,
+    /// Counters of changes, by a hash of partition and keyspace.
     versions: Box<[AtomicU64]>,
 }
 
