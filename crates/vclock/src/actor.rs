@@ -1,4 +1,6 @@
 //! The writer of a dot: a node in one of its epochs, or any other small ordered id.
+//!
+//! A *dot* names one write, by its writer (the *actor*) and a counter.
 
 use alloc::borrow::ToOwned;
 use alloc::string::ToString;

@@ -1,4 +1,8 @@
 //! Causal contexts: exact sets of dots, stored as a version vector and the dots beyond it.
+//!
+//! A *dot* names one write, by its writer (the *actor*) and a counter. The *tip* of an actor is its
+//! entry in the vector: the dot up to which all its dots are known. *Marks* are metadata of the
+//! writes for last-writer-wins, expiry and retries; see `marks`.
 
 mod marked;
 
@@ -62,6 +66,7 @@ impl<A: Ord + Clone> CausalContext<A> {
     /// entries) otherwise.
     pub fn insert(&mut self, dot: Dot<A>) -> bool {
         let is_new = self.insert_dot(dot);
+        // The new write has no mark, so it is unknown whether it expires.
         if is_new && self.is_marked() {
             self.change_marks(|marks| marks.expires_by_ms = None);
         }

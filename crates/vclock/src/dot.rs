@@ -1,4 +1,4 @@
-//! The name of one write.
+//! The *dot*: the unique name of one write, with its binary and text forms.
 
 use alloc::vec::Vec;
 use core::fmt;

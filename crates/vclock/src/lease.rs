@@ -1,4 +1,6 @@
-//! Leases of epochs from a durable counter.
+//! Leases of epochs from a durable counter. A node names its writes by its id, an *epoch* and a
+//! counter, and takes a new epoch whenever it may have forgotten that counter. So it must never use
+//! an epoch twice.
 
 use core::ops::Range;
 

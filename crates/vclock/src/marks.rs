@@ -1,8 +1,8 @@
 //! Marks: what a causal context records about its writes besides their dots.
 //!
-//! A dot can only name a write that has been seen. Marks also reach writes that have not: a *cut*
-//! replaces all writes before a time, and a replaced request takes all its *attempts* (its first
-//! execution and its retries) along. Marks merge like the dots, in any order.
+//! A *dot* is the id of a write, and can only name one that has been seen. Marks also reach writes
+//! that have not: a *cut* replaces all writes before a time, and a replaced request takes all its
+//! *attempts* (its first execution and its retries) along. Marks merge like the dots, in any order.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -39,7 +39,8 @@ pub struct Attempt {
     pub id: u64,
     /// When it was made.
     pub time: HybridTime,
-    /// Attempts that are further apart belong to two requests that have used one id.
+    /// The idempotency window in seconds. Attempts that are further apart belong to two requests
+    /// that have used one id.
     pub window_s: u64,
     /// Whether the request is known to have had another attempt.
     #[cfg_attr(feature = "serde", serde(rename = "is_repeat"))]
@@ -197,6 +198,8 @@ impl<A: Ord + Clone> Marks<A> {
         }
     }
 
+    /// Bounds the replaced requests: keeps the `LATEST_MAX` latest, and the `RETRIES_MAX` latest
+    /// retries.
     pub(crate) fn forget_oldest(&mut self) {
         let replaced = &mut self.replaced;
         if replaced.len() <= Attempt::LATEST_MAX {

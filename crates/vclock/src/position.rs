@@ -1,4 +1,7 @@
 //! Issues dots for the writes of a node, and decides when a new epoch is needed.
+//!
+//! A *dot* names one write: by a node, an *epoch* and a counter. The node takes a new epoch
+//! whenever it may have forgotten its counter, so that no dot names two writes.
 
 use crate::{ActorId, CausalContext, Dot, Epoch};
 

@@ -1,4 +1,7 @@
 //! Sets of dots, stored as runs of consecutive counters.
+//!
+//! A *dot* names one write, by its writer (the *actor*) and a counter. `Changes` uses runs for the
+//! dots of the values that a replica has already.
 
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;

@@ -2,6 +2,9 @@
 //!
 //! Each value has exactly one form in each format. Lists out of order, entries in the wrong place
 //! and unknown fields are errors, as in the binary encoding. `SerdeActor` lists all forms.
+//!
+//! A *clock* is a version vector or a causal context. A `Codec` is its compact binary encoding,
+//! which only some types of actors have; the other form is `lists`.
 
 use alloc::vec::Vec;
 use core::fmt;

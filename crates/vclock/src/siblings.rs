@@ -1,4 +1,8 @@
 //! Sibling sets: the concurrent values of a key on one replica.
+//!
+//! A *dot* names one write, by its writer (the *actor*) and a counter. A *context* is a set of
+//! dots, and *covers* those that it contains. To *join* two sets is to merge them. *Marks* are
+//! metadata in a context for last-writer-wins, expiry and retries; see `marked`.
 
 mod changes;
 mod marked;
@@ -324,7 +328,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         self.values.len() < before
     }
 
-    /// Puts the new values behind the first `kept` in order, and adds their context.
+    /// Sorts the new values, which follow the first `kept`, into place, and merges their context.
+    /// Returns whether that has grown.
     fn take_in(&mut self, kept: usize, context: &CausalContext<A>) -> bool {
         if (1..self.values.len()).contains(&kept) {
             self.values.sort_by(|(a, _), (b, _)| a.cmp(b)); // two sorted runs: linear

@@ -61,6 +61,7 @@ pub(crate) fn interleave<'a, T: Clone + 'a>(
         if read == write {
             return; // no room is left: all of the rest is here
         }
+        // Move the items that are not less than `theirs` to the end.
         let mut found = None;
         while read > 0 && found != Some(Ordering::Equal) {
             let next = order(&list[read - 1], theirs);

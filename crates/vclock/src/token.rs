@@ -1,4 +1,7 @@
 //! Context tokens: opaque bytes for clients, bound to one key.
+//!
+//! A *context* records which writes a client has seen. The client gets the token with a read, and
+//! passes it back with its next write.
 
 use alloc::vec::Vec;
 

@@ -56,6 +56,7 @@ fn take_long(input: &mut &[u8], field: &'static str) -> Result<u64, Error> {
         return take_bytes(input, field);
     };
     let word = u64::from_le_bytes(*word);
+    // A byte without its highest bit ends the integer.
     let ends = !word & MORE;
     if ends == 0 {
         // Ids and times are this long, so they take no loop either.
@@ -68,6 +69,7 @@ fn take_long(input: &mut &[u8], field: &'static str) -> Result<u64, Error> {
     }
     let bits = ends.trailing_zeros() + 1;
     let word = word & (u64::MAX >> (u64::BITS - bits));
+    // A last byte of zero means that a shorter form exists.
     if word >> (bits - 8) == 0 {
         return Err(LONG.with(field));
     }

@@ -1,4 +1,6 @@
 //! Version vectors: for each actor, up to which write all are known.
+//!
+//! An *actor* is a writer, and a *dot* names one of its writes by a counter.
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;

@@ -1,5 +1,8 @@
 //! Common parts of the binary encodings: a first byte with type and version, and lists of dots with
 //! their length.
+//!
+//! A *dot* names one write, by its writer and a counter. *Marks* are metadata in a context for
+//! last-writer-wins, expiry and retries.
 
 use crate::{Actor, Dot, Error, varint};
 use alloc::vec::Vec;

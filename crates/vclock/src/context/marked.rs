@@ -1,4 +1,8 @@
-//! The [marks](crate::marks) of a context.
+//! The methods of a causal context that read and change its [marks](crate::marks): what it records
+//! about its writes besides their ids, the *dots*.
+//!
+//! A *cut* is the time of a last-writer-wins write, which replaces all earlier values. An *attempt*
+//! is one execution of a request that may be retried; it is *live* until its value is replaced.
 
 use alloc::boxed::Box;
 
@@ -83,7 +87,8 @@ impl<A: Ord + Clone> CausalContext<A> {
         }
     }
 
-    /// Merges the marks, before the dots are merged.
+    /// Merges the marks, before the dots are merged. An empty context has no writes, so its lack of
+    /// an expiry must not count as "never".
     pub(super) fn merge_marks(&mut self, other: &Self) {
         if self.is_empty() {
             self.marks.clone_from(&other.marks);

@@ -1,4 +1,5 @@
-//! A context as lists: its vector, its gaps, and its marks if it has any.
+//! The serde form of a causal context as lists: its vector, its *gaps* (the known writes beyond the
+//! vector), and its *marks* (metadata for last-writer-wins, expiry and retries) if it has any.
 //!
 //! A binary format such as postcard does not say how many fields follow. There, a last gap with the
 //! counter 0, which no write has, announces the marks.
@@ -100,7 +101,8 @@ impl<A: Ord + Clone> ContextFields<Listed<VersionVector<A>>, A> {
     }
 }
 
-/// Reads the fields of a context. A derived visitor would read past one without marks.
+/// Reads the fields of a context. In a binary format, a derived visitor would read past the end of
+/// a context without marks.
 struct FieldsVisitor<A> {
     is_human_readable: bool,
     actor: PhantomData<A>,

@@ -1,4 +1,5 @@
-//! Brings a replica up to date from its context alone.
+//! Brings a replica up to date from its context alone. A *state* is a sibling set, a *dot* is the
+//! id of a write, and a *context* is the set of dots that a replica has seen.
 //!
 //! A state does not record when a value was replaced, so it cannot tell which of the replica's
 //! values are outdated. It sends its whole self instead, with each value that the replica has seen

@@ -1,4 +1,8 @@
 //! Splits a sibling set that is too large to be sent or read at once.
+//!
+//! Each value has a *dot*, the id of its write: an *actor* and a counter. The hard part is the
+//! *context* of a part, the set of dots that it claims to have seen: a dot in it without a value
+//! counts as replaced, so it must leave out the values of the other parts.
 
 use super::Siblings;
 use crate::{CausalContext, Dot, VersionVector};
@@ -82,6 +86,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
             let contiguous = elsewhere.map_or(known, |first| known.min(first - 1));
             vector.advance(Dot::new(actor.clone(), contiguous));
 
+            // The dots up to `told` are in the vector or in earlier parts. Those up to `due` are
+            // listed one by one; a long stretch of them waits for the part that reaches it.
             let told = contiguous.max(before.vector().get(&actor));
             let is_short = known.saturating_sub(told) <= DOTS_AHEAD_MAX;
             let due = match end {
