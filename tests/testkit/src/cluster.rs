@@ -5,11 +5,22 @@ use std::sync::Arc;
 use dynamokv::NodeConfig;
 use dynamokv::storage::Engine;
 
-use crate::{TestNode, config, eventually, memory, setting_changes, without_catalog};
+use crate::{
+    TestNode, config, eventually, gossip_slowly, memory, setting_changes, without_catalog,
+};
 
 /// Starts a cluster of `size` members.
 pub async fn cluster(size: usize) -> Vec<TestNode> {
     cluster_with(size, |_, _| memory()).await
+}
+
+/// Starts a cluster of `size` members that [gossip slowly](gossip_slowly).
+pub async fn quiet_cluster(size: usize) -> Vec<TestNode> {
+    cluster_with(size, |_, config| {
+        gossip_slowly(config);
+        memory()
+    })
+    .await
 }
 
 /// Starts a cluster whose members, from 1 on, get further settings and a disk.
@@ -36,6 +47,7 @@ pub async fn grow(nodes: &mut Vec<TestNode>, size: usize) {
     while nodes.len() < size {
         let mut config = config(&format!("n{}", nodes.len() + 1));
         config.seeds = vec![seed.clone()];
+        config.gossip_interval_ms = nodes[0].config.gossip_interval_ms;
         nodes.push(TestNode::start(config).await);
     }
     settle(nodes, size).await;

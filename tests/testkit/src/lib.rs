@@ -23,12 +23,13 @@ mod wait;
 pub use client::{Client, bodies, on_all_replicas, read_as, setting_changes};
 pub use clock::now_ms;
 pub use cluster::{
-    cluster, cluster_with, forgetful, from_earlier_release, grow, set_keyspace, settle,
+    cluster, cluster_with, forgetful, from_earlier_release, grow, quiet_cluster, set_keyspace,
+    settle,
 };
 pub use dynamokv::testing::{PipeListener, Pipes, TIMEOUT, eventually, holds_within};
 pub use earlier_release::without_catalog;
 pub use gateway::{gateway_config, start_gateway};
-pub use node::{TestNode, config, is_recovering, loopback, memory};
+pub use node::{TestNode, config, gossip_slowly, is_recovering, loopback, memory};
 pub use port::reserved_address;
 pub use proxy::far_link;
 pub use redis::Redis;

@@ -80,6 +80,12 @@ pub fn config(name: &str) -> NodeConfig {
     config
 }
 
+/// Makes a node gossip a quarter as often, for a test that waits for seconds. Gossip is most of the
+/// CPU time of an idle node. All nodes of a cluster need the same interval.
+pub fn gossip_slowly(config: &mut NodeConfig) {
+    config.gossip_interval_ms = 200;
+}
+
 /// Returns an empty disk in memory.
 pub fn memory() -> Arc<dyn Engine> {
     Arc::new(MemoryEngine::new(Family::CLUSTER))

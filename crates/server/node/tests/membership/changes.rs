@@ -42,6 +42,7 @@ fn held(ring: &RingResponse) -> BTreeMap<String, u32> {
 pub(crate) fn joiner(name: &str, nodes: &[TestNode]) -> dynamokv::NodeConfig {
     let mut joiner = config(name);
     joiner.seeds = vec![nodes[0].address().to_owned()];
+    joiner.gossip_interval_ms = nodes[0].config.gossip_interval_ms;
     joiner
 }
 
