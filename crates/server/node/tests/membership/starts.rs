@@ -161,6 +161,8 @@ async fn a_refill_ends_in_gossip_although_the_node_owns_only_some_partitions() {
     nodes[3].config.id = Some(nodes[3].id());
     nodes[3].kill().await;
     nodes[3].replace_disk(Arc::new(disk));
+    // The refill waits for the first round of anti-entropy.
+    nodes[3].config.exchange_interval_ms = 1_000;
     nodes[3].restart().await.unwrap();
 
     let parts = nodes[3].running().parts();
