@@ -14,7 +14,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 
 use self::front_ends::{FrontEnd, Verdict};
-use super::support::{cluster_with, http, memory, set_keyspace};
+use super::support::{cluster_with, gossip_slowly, http, memory, set_keyspace};
 use super::*;
 
 /// A request, as far as the rules look at it.
@@ -111,6 +111,7 @@ impl Setup {
             config.tls_clients = Some(TlsMode::Optional);
             config.http_listen = Some("127.0.0.1:0".to_owned());
             config.admin_listen = Some("127.0.0.1:0".to_owned());
+            gossip_slowly(config);
             change(config);
             memory()
         })
