@@ -13,7 +13,8 @@ use dynamokv::storage::testing::SimDisk;
 use dynamokv::storage::{Family, LogEngine, LogOptions};
 use dynamokv_client::Client;
 use dynamokv_testkit::{
-    TestNode, by_tier, cluster_with, config, eventually, network, set_keyspace, settle,
+    TestNode, by_tier, cluster_with, config, eventually, gossip_slowly, network, set_keyspace,
+    settle,
 };
 use futures_util::stream::{self, StreamExt};
 use tonic::Code;
@@ -49,6 +50,7 @@ impl World {
     ) -> Self {
         let disks: Vec<SimDisk> = (0..size).map(|seed| SimDisk::new(seed as u64)).collect();
         let nodes = cluster_with(size, |number, config| {
+            gossip_slowly(config);
             config.replicas = size.min(3);
             if bytes == 1 {
                 config.hint_age_max_s = 1;
@@ -135,6 +137,7 @@ impl World {
         world.for_all_keys("a majority takes a write", put).await;
 
         let mut joiner = config("n4");
+        gossip_slowly(&mut joiner);
         joiner.seeds = vec![world.nodes[0].address().to_owned()];
         world.nodes.push(TestNode::start(joiner).await);
         world
