@@ -128,9 +128,14 @@ impl World {
     async fn joining_beside_a_full_member() -> Self {
         // A catch-up writes its promises in one burst, which can exceed a small reserve.
         let reserve_bytes = LogOptions::default().free_space_bytes_min;
-        let mut world = Self::filled(3, "linearizable", LARGE, reserve_bytes).await;
+        let values = (by_tier(50, LARGE.0), LARGE.1);
+        let mut world = Self::filled(3, "linearizable", values, reserve_bytes).await;
         let full = &world.disks[2];
         full.set_free_space(full.used() + reserve_bytes * 9 / 16);
+
+        // An engine that last found room would not look again before 64 KiB of writes.
+        let engine = world.nodes[2].parts().store().engine();
+        engine.check_room().unwrap_err();
 
         let client = world.client().await;
         let put = async |key: &String| client.put(format!("new {key}"), "tea").await.is_ok();
