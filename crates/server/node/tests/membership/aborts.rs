@@ -7,7 +7,7 @@ use dynamokv::rpc::pb::cancel_request::Scope;
 use dynamokv::rpc::pb::control_reply::Outcome;
 use dynamokv::rpc::pb::{CancelResponse, RingResponse};
 use dynamokv::{AdminError, Error, NodeConfig};
-use dynamokv_testkit::{TestNode, cluster_with, eventually, memory, settle};
+use dynamokv_testkit::{TestNode, cluster_with, eventually, gossip_slowly, memory, settle};
 
 use super::changes::{joiner, order, order_replicas, transfers};
 
@@ -17,6 +17,7 @@ const KEYS: usize = 64;
 async fn loaded(size: usize) -> Vec<TestNode> {
     let nodes = cluster_with(size, |_, config| {
         slow(config);
+        gossip_slowly(config);
         memory()
     })
     .await;
