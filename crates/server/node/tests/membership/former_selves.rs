@@ -7,6 +7,7 @@ use dynamokv_testkit::{
     TestNode, by_tier, cluster, cluster_with, eventually, http, memory, on_all_replicas,
     set_keyspace, settle,
 };
+use futures_util::future::join_all;
 use tokio::time::sleep;
 
 /// Several rounds of the checks, each of which could have admitted the node.
@@ -154,9 +155,8 @@ async fn no_former_self_is_replaced_while_another_replica_is_empty_too() {
     let disk = nodes[3].disk();
     start_empty(&mut nodes, 3, Some("former-self")).await;
     start_empty(&mut nodes, 4, Some("former-self")).await;
-    for node in &nodes[3..] {
-        is_held(node, "must be up and refilled").await;
-    }
+    let empty = nodes[3..].iter();
+    join_all(empty.map(|node| is_held(node, "must be up and refilled"))).await;
     assert!(
         nodes[0].running().parts().next_may_go(),
         "it judges only itself"
