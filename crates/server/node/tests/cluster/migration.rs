@@ -8,7 +8,8 @@ use dynamokv::rpc::pb::{CreateTokenRequest, GetRequest, PutRequest, TokensReques
 use dynamokv::storage::ObjectStore;
 use dynamokv_security::{Token, TokenRecord};
 use dynamokv_testkit::{
-    TestNode, bodies, cluster, eventually, grow, memory, setting_changes, settle, without_catalog,
+    TestNode, bodies, eventually, grow, memory, quiet_cluster, setting_changes, settle,
+    without_catalog,
 };
 use tokio::time::sleep;
 use tonic::{Code, Status};
@@ -27,7 +28,7 @@ const A_WHILE: Duration = Duration::from_secs(30);
 
 /// Returns three stopped members without a catalog, which have one key in `carts`.
 async fn stopped_with(records: [&str; 3]) -> Vec<TestNode> {
-    let mut nodes = cluster(3).await;
+    let mut nodes = quiet_cluster(3).await;
     set(&nodes[0], "keyspace/carts", "create").await.unwrap();
     put(&nodes[0], 3).await.unwrap();
 
@@ -109,7 +110,7 @@ async fn a_majority_serves_but_waits_for_the_member_with_the_newest_record() {
 
 #[tokio::test(start_paused = true)]
 async fn a_removal_ends_the_wait_and_an_unfinished_drop_ends_with_it() {
-    let mut nodes = cluster(4).await;
+    let mut nodes = quiet_cluster(4).await;
     set(&nodes[0], "keyspace/carts", "create").await.unwrap();
     put(&nodes[0], 3).await.unwrap();
     let lost = nodes[3].id();
@@ -235,7 +236,7 @@ async fn a_node_leaves_its_directory_as_it_is_beside_a_member_that_is_too_old() 
 
 #[tokio::test(start_paused = true)]
 async fn a_member_with_too_old_a_release_is_refused_and_reported_until_it_is_upgraded() {
-    let mut nodes = cluster(3).await;
+    let mut nodes = quiet_cluster(3).await;
     set(&nodes[0], "keyspace/carts", "create").await.unwrap();
     pose_as(&nodes[2], OF_0_1_1);
 
