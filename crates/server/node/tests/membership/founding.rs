@@ -8,8 +8,8 @@ use dynamokv::{Error, NodeConfig};
 
 use super::changes::joiner;
 use dynamokv_testkit::{
-    TIMEOUT, TestNode, cluster, cluster_with, config, eventually, grow, holds_within, memory,
-    reserved_address, settle,
+    TIMEOUT, TestNode, cluster, cluster_with, config, eventually, gossip_slowly, grow,
+    holds_within, memory, reserved_address, settle,
 };
 
 /// Returns addresses by which nodes can name each other before they run.
@@ -104,6 +104,7 @@ async fn cluster_that_has_lost_its_seeds() -> Vec<TestNode> {
         config.listen.clone_from(address);
         config.bootstrap = true;
         config.seeds = addresses[..3].to_vec();
+        gossip_slowly(&mut config);
         nodes.push(TestNode::start(config).await);
     }
     settle(&nodes, 5).await;
