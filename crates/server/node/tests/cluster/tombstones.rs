@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dynamokv::rpc::pb::HintsRequest;
 
-use dynamokv_testkit::{TestNode, bodies, cluster, eventually, forgetful, settle};
+use dynamokv_testkit::{TestNode, bodies, cluster, eventually, forgetful, gossip_slowly, settle};
 
 /// Longer than tombstones are kept.
 const LONG: Duration = Duration::from_secs(4);
@@ -92,6 +92,7 @@ async fn the_warning_of_tombstones_ends_when_the_awaited_member_returns() {
     let mut nodes = forgetful(3).await;
     for node in &mut nodes {
         node.config.tombstone_interval_ms = 20_000;
+        gossip_slowly(&mut node.config);
         node.stop().await;
         node.restart().await.unwrap();
     }
