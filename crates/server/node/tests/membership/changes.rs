@@ -12,7 +12,7 @@ use tonic::Code;
 
 use dynamokv_testkit::{
     Client, TestNode, bodies, by_tier, cluster, cluster_with, config, eventually, memory,
-    on_all_replicas, read_as, set_keyspace, setting_changes, settle,
+    on_all_replicas, quiet_cluster, read_as, set_keyspace, setting_changes, settle,
 };
 
 pub(crate) async fn preview(
@@ -439,7 +439,7 @@ async fn requests_during_a_change_wait_and_show_the_reason() {
 
 #[tokio::test(start_paused = true)]
 async fn a_transfer_resumes_after_a_restart_of_either_side() {
-    let mut nodes = cluster(3).await;
+    let mut nodes = quiet_cluster(3).await;
     let client = nodes[0].client();
     // Three copies each: the new node gets about three quarters of 2.3 MiB.
     client.fill_with(600, &"v".repeat(4_000)).await;
