@@ -8,6 +8,7 @@ use dynamokv::rpc::pb::{
     GetRequest, PlannedNode, PreviewChangeRequest, PreviewChangeResponse, QuorumMode, RingResponse,
     SetPlaceRequest, TransfersRequest, TransfersResponse,
 };
+use futures_util::stream::{self, StreamExt};
 use tonic::Code;
 
 use dynamokv_testkit::{
@@ -49,6 +50,14 @@ pub(crate) fn joiner(name: &str, nodes: &[TestNode]) -> dynamokv::NodeConfig {
 pub(crate) async fn order_replicas(client: &Client, replicas: usize) -> Result<(), tonic::Status> {
     let request = setting_changes(&[("replicas", Some(&replicas.to_string()))]);
     client.admin().change_settings(request).await.map(drop)
+}
+
+/// As [`Client::fill_with`], but 16 keys at a time, which share their messages and round trips.
+async fn fill_at_once(client: &Client, keys: usize, value: &str) {
+    let put = |n: usize| async move {
+        client.put(&format!("key-{n}"), value, b"").await.unwrap();
+    };
+    stream::iter(0..keys).for_each_concurrent(16, put).await;
 }
 
 /// Writes and reads with the usual R and W until it is told to stop. Returns the number of writes.
@@ -148,7 +157,7 @@ async fn four_copies_become_two_under_load_and_nothing_is_lost() {
 async fn a_new_node_replaces_a_dead_one_in_one_change() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
-    client.fill(200).await;
+    fill_at_once(&client, 200, "v").await;
     let before = client.ring(None).await;
     let dead = nodes[3].id();
     let mut heir = joiner("heir", &nodes);
@@ -208,7 +217,7 @@ async fn replacing_an_unknown_member_waits_and_is_reported() {
 async fn a_new_weight_and_zone_move_data_and_survive_a_restart() {
     let mut nodes = cluster(4).await;
     let client = nodes[0].client();
-    client.fill(200).await;
+    fill_at_once(&client, 200, "v").await;
     let light = nodes[2].id();
     let before = client.ring(None).await;
     order(&nodes[2].client(), Some(50), None).await;
@@ -277,7 +286,7 @@ async fn an_invalid_weight_or_zone_names_its_field() {
 async fn a_preview_matches_the_change() {
     let mut servers = cluster(4).await;
     let client = servers[0].client();
-    client.fill_with(400, &"v".repeat(500)).await;
+    fill_at_once(&client, 400, &"v".repeat(500)).await;
     let before = client.ring(None).await;
     let id = "00000000000000a1".to_owned();
     let request = PreviewChangeRequest {
@@ -442,7 +451,7 @@ async fn a_transfer_resumes_after_a_restart_of_either_side() {
     let mut nodes = quiet_cluster(3).await;
     let client = nodes[0].client();
     // Three copies each: the new node gets about three quarters of 2.3 MiB.
-    client.fill_with(600, &"v".repeat(4_000)).await;
+    fill_at_once(&client, 600, &"v".repeat(4_000)).await;
     let mut slow = joiner("n4", &nodes);
     slow.transfer_mib_per_second = 1;
     slow.transfer_page_kib = 16;
