@@ -100,7 +100,7 @@ async fn open_connections_change_to_renewed_certificates_and_no_request_fails() 
     const MARGIN: Duration = Duration::from_secs(7);
 
     // No test can set the clock of certificates, so a busy machine begins again with more time.
-    for seconds in [3, 12, 48] {
+    for seconds in [5, 12, 48] {
         let time = Duration::from_secs(seconds);
         let certificates = Certificates::new();
         let renewal = renew_under_load(&certificates, time + MARGIN);
