@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::support::process::{Process, three};
-use super::support::{by_tier, eventually, holds_within};
+use super::support::{by_tier, eventually, gossip_slowly, holds_within};
 use super::*;
 
 /// Clients that read and write until they are stopped.
@@ -120,7 +120,7 @@ async fn renew_under_load(
     certificates: &Certificates,
     short: Duration,
 ) -> (Vec<TestNode>, Load, SystemTime) {
-    let nodes = cluster_for(certificates, short).await;
+    let nodes = cluster_for(certificates, short, gossip_slowly).await;
     let addresses = nodes.iter().map(|node| node.address().to_owned()).collect();
     let shop = certificates.issue_for("shop write", short);
     let load = Load::start(&with_certificate(&shop, TlsMode::Required), addresses).await;
@@ -137,7 +137,7 @@ async fn renew_under_load(
 async fn the_authority_is_replaced_and_no_request_fails() {
     let old = Certificates::new();
     let new = Certificates::new();
-    let mut nodes = cluster(&old).await;
+    let mut nodes = cluster_for(&old, DAY, gossip_slowly).await;
     let addresses = nodes.iter().map(|node| node.address().to_owned()).collect();
     let load = Load::start(&old.client("shop write"), addresses).await;
     let stale = old.client("stale write");

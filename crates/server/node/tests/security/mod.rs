@@ -144,10 +144,14 @@ async fn try_connect(
 
 /// Starts three nodes that require certificates.
 async fn cluster(certificates: &Certificates) -> Vec<TestNode> {
-    cluster_for(certificates, DAY).await
+    cluster_for(certificates, DAY, |_| {}).await
 }
 
-async fn cluster_for(certificates: &Certificates, valid_for: Duration) -> Vec<TestNode> {
+async fn cluster_for(
+    certificates: &Certificates,
+    valid_for: Duration,
+    change: impl Fn(&mut NodeConfig),
+) -> Vec<TestNode> {
     let mut nodes: Vec<TestNode> = Vec::new();
     for name in ["n1", "n2", "n3"] {
         let mut config = config(name);
@@ -156,6 +160,7 @@ async fn cluster_for(certificates: &Certificates, valid_for: Duration) -> Vec<Te
             None => config.bootstrap = true,
             Some(first) => config.seeds = vec![first.address().to_owned()],
         }
+        change(&mut config);
         nodes.push(TestNode::start(config).await);
     }
     for node in &nodes {
