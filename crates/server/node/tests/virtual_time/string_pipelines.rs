@@ -1,8 +1,10 @@
 //! Pipelines that read strings in a keyspace with siblings.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use dynamokv::storage::ObjectKey;
+use dynamokv_testkit::by_tier;
 use futures_util::future::join;
 use tokio::time::{Instant, sleep};
 
@@ -71,18 +73,20 @@ async fn no_read_of_a_pipeline_is_older_than_the_one_before_it() {
     sites.network.read_delays.lock().insert(slow.id(), READ);
     let mut writer = sites.network.redis(slow).await;
 
+    let is_reading = Cell::new(true);
     let write = async {
-        for number in 101..200 {
+        for number in (101..200).take_while(|_| is_reading.get()) {
             let form = format!("SET N {number}");
             writer.say(&pipeline(&form, (0..KEYS).rev())).await;
             sleep(READ / 3).await;
         }
     };
     let read = async {
-        for _ in 0..10 {
+        for _ in 0..by_tier(3, 10) {
             let replies = sites.west.say(&pipeline("GET N", 0..KEYS)).await;
             assert!(replies.is_sorted(), "{replies:?}");
         }
+        is_reading.set(false);
     };
     join(write, read).await;
 }
