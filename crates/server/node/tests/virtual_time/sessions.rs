@@ -38,12 +38,14 @@ fn histories(commands: &[Command], length: usize) -> Vec<Vec<Step>> {
     })
 }
 
-/// Runs `first` on a key for each history, and then the histories while the sites are cut. The
-/// string of step `n` is `n`, from 1 on, and it has `n` + 1 thousand seconds.
-async fn play(first: &str, histories: &[Vec<Step>]) -> Sites {
+/// Runs `first` on a key for each history, and then the histories while the sites are cut. Each
+/// line of `first` is for an equal share of the keys. The string of step `n` is `n`, from 1 on, and
+/// it has `n` + 1 thousand seconds.
+async fn play(first: &[&str], histories: &[Vec<Step>]) -> Sites {
     let mut sites = Sites::open("").await;
     for key in 0..histories.len() {
-        sites.west.say(&first.replace('k', &key.to_string())).await;
+        let line = first[key * first.len() / histories.len()];
+        sites.west.say(&line.replace('k', &key.to_string())).await;
     }
     sites.cut().await;
 
@@ -84,7 +86,7 @@ async fn judge(
             let value = redis[0].split(' ').nth(1).map(|text| text.parse().unwrap());
             let ttl_s = redis[1][1..].parse::<usize>().ok();
             let found = value.map(|value| (value, ttl_s.map(|ttl_s| ttl_s.div_ceil(1_000))));
-            assert_eq!(found, oracle(history), "{history:?}");
+            assert_eq!(found, oracle(history), "key {key}: {history:?}");
         }
     }
 }
@@ -137,7 +139,7 @@ async fn a_logout_takes_the_strings_up_to_the_last_that_it_has_seen_and_all_thei
     );
     let histories = histories(commands, 3);
     judge(
-        play("SET k 0 EX 1000", &histories).await,
+        play(&["SET k 0 EX 1000"], &histories).await,
         &histories,
         oracle,
     )
@@ -164,10 +166,10 @@ async fn a_counter_keeps_its_end_while_an_addition_that_has_seen_it_survives() {
         (!left.is_empty()).then_some((left.len(), left.contains(&true).then_some(1)))
     };
 
+    let first = ["INCR k; EXPIRE k 1000", "SET k 1 EX 1000"];
     let histories = histories(&[Command::Add, Command::Delete], 3);
-    for first in ["INCR k; EXPIRE k 1000", "SET k 1 EX 1000"] {
-        judge(play(first, &histories).await, &histories, oracle).await;
-    }
+    let histories = vec![histories; first.len()].concat();
+    judge(play(&first, &histories).await, &histories, oracle).await;
 }
 
 #[tokio::test(start_paused = true)]
