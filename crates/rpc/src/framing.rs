@@ -18,7 +18,10 @@ pub(crate) struct Framing {
 pub(crate) enum Piece {
     /// A part of a header that is still incomplete.
     StartOfHeader,
-    EndOfHeader { is_compressed: bool, length: usize },
+    EndOfHeader {
+        is_compressed: bool,
+        length: usize,
+    },
     Content,
 }
 

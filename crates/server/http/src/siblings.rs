@@ -1,6 +1,8 @@
 //! Writes the response 300 for a key with several concurrent values, as `multipart/mixed` or as
 //! JSON.
 
+use std::collections::BTreeSet;
+
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -140,20 +142,23 @@ pub(crate) fn content_type(value: &Value) -> &str {
         .unwrap_or("application/octet-stream")
 }
 
-/// Returns a boundary that does not occur in any value.
+/// Returns a boundary that does not occur in any value. It reads the values once, however many
+/// would-be boundaries they contain.
 fn boundary(values: &[Value]) -> String {
-    let occurs = |boundary: &str| {
-        let mut bodies = values.iter().map(|value| &value.bytes);
-        bodies.any(|body| {
-            body.windows(boundary.len())
-                .any(|window| window == boundary.as_bytes())
-        })
-    };
-    // Values are finite, so some number does not occur in them.
-    let mut number = 0_u64;
+    const PREFIX: &str = "sibling-";
+    const DIGITS: usize = 8;
+
+    let bodies = values.iter().map(|value| &value.bytes);
+    let taken: BTreeSet<&[u8]> = bodies
+        .flat_map(|body| body.windows(PREFIX.len() + DIGITS))
+        .filter(|window| window.starts_with(PREFIX.as_bytes()))
+        .collect();
+
+    // There are far more numbers of that length than fit into the values.
+    let mut number = 0_u32;
     loop {
-        let boundary = format!("sibling-{number:x}");
-        if !occurs(&boundary) {
+        let boundary = format!("{PREFIX}{number:0DIGITS$x}");
+        if !taken.contains(boundary.as_bytes()) {
             return boundary;
         }
         number += 1;
@@ -189,12 +194,23 @@ mod tests {
     proptest! {
         /// Includes values that look like boundaries.
         #[test]
-        fn multipart_preserves_the_values(values in prop::collection::vec("(-|sibling-[0-3]|--sibling-0\r\n|[ -~\r\n]){0,9}", 2..5)) {
+        fn multipart_preserves_the_values(values in prop::collection::vec("(-|sibling-0{7}[0-3]|--sibling-0{8}\r\n|[ -~\r\n]){0,9}", 2..5)) {
             let of = |value: &String| of_bytes(value.clone());
             let (content_type, body) = multipart(&values.iter().map(of).collect::<Vec<_>>());
             let bodies: Vec<Vec<u8>> = values.iter().map(|value| value.clone().into_bytes()).collect();
             prop_assert_eq!(parts(&content_type, &body), bodies);
         }
+    }
+
+    /// A search of the value for each candidate in turn would read it 100,000 times.
+    #[test]
+    fn a_value_that_is_full_of_boundaries_gets_another_one() {
+        let numbers = 0..100_000;
+        let text = numbers.map(|it| format!("sibling-{it:08x}sibling-{it:x}"));
+        let text: String = text.collect();
+
+        let boundary = boundary(&[of_bytes(text.clone())]);
+        assert!(!text.contains(&boundary), "{boundary}");
     }
 
     #[test]
