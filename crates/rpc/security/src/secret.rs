@@ -223,14 +223,17 @@ impl Source for Holder {
 
         // A clock that has gone back may have been far ahead at the issue.
         let is_young = |at| now.duration_since(at).is_ok_and(|age| age < RENEW_AFTER);
-        let present = issued.take();
-        let issue = match present.filter(|it| it.secrets == secrets && is_young(it.at)) {
-            Some(present) => present,
-            None => Issue {
-                contents: self.issue(&secrets, now)?,
-                secrets,
-                at: now,
-            },
+        if let Some(present) = &*issued
+            && present.secrets == secrets
+            && is_young(present.at)
+        {
+            return Ok(present.contents.clone());
+        }
+
+        let issue = Issue {
+            contents: self.issue(&secrets, now)?,
+            secrets,
+            at: now,
         };
         Ok(issued.insert(issue).contents.clone())
     }
