@@ -339,8 +339,8 @@ pub enum Error {
         reason: Arc<str>,
     },
 
-    /// The thread that runs the syncs could not be started.
-    #[error("cannot start the sync thread: {reason}")]
+    /// A background thread, such as the one that runs the syncs, could not be started.
+    #[error("cannot start a thread of the storage engine: {reason}")]
     Thread {
         /// The operating system's error message.
         reason: Arc<str>,
