@@ -16,7 +16,7 @@ use crate::parsed_command::{VERBS, lower, unknown_subcommand};
 pub(crate) const VERSION: &str = "7.0.15";
 
 /// Settings of Redis, with the values that are true here.
-const KEYSPACE_INFO: &[(&str, &str)] = &[
+const FIXED_SETTINGS: &[(&str, &str)] = &[
     ("appendonly", "yes"),
     ("databases", "16"),
     ("maxmemory", "0"),
@@ -39,7 +39,7 @@ const ENCODINGS: &[(&str, &str)] = &[
 ];
 
 /// The number of settings that `CONFIG` knows.
-pub(crate) const SETTINGS: usize = KEYSPACE_INFO.len() + ENCODINGS.len();
+pub(crate) const SETTINGS: usize = FIXED_SETTINGS.len() + ENCODINGS.len();
 
 fn now() -> Duration {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -73,7 +73,7 @@ pub(crate) fn config(words: &[Bytes]) -> Reply {
     let current = |name: &Bytes| lower(name).replace("ziplist", "listpack");
     match (lower(&words[1]).as_str(), &words[2..]) {
         ("get", patterns @ [_, ..]) => {
-            let found = KEYSPACE_INFO
+            let found = FIXED_SETTINGS
                 .iter()
                 .chain(ENCODINGS)
                 .filter_map(|&(name, value)| {
@@ -95,7 +95,7 @@ pub(crate) fn config(words: &[Bytes]) -> Reply {
             let holds = |pair: &&[Bytes]| {
                 let name = current(&pair[0]);
                 ENCODINGS.iter().any(|(known, _)| *known == name)
-                    || KEYSPACE_INFO.contains(&(&name, &lower(&pair[1])))
+                    || FIXED_SETTINGS.contains(&(&name, &lower(&pair[1])))
             };
             pairs
                 .chunks(2)

@@ -300,7 +300,7 @@ impl<'a> Client<'a> {
         self.access().await?;
         self.protocol = protocol;
         self.listed.profile().protocol = protocol;
-        let keyspace_info = [
+        let fields = [
             ("server", Reply::bulk("redis")),
             ("version", Reply::bulk(about::VERSION)),
             (
@@ -313,9 +313,7 @@ impl<'a> Client<'a> {
             ("modules", Reply::Array(Vec::new())),
         ];
         Ok(Reply::Map(
-            keyspace_info
-                .map(|(name, fact)| (Reply::bulk(name), fact))
-                .into(),
+            fields.map(|(name, fact)| (Reply::bulk(name), fact)).into(),
         ))
     }
 

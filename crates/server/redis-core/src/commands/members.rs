@@ -161,8 +161,8 @@ pub(super) fn random<T: Members>(key: &mut Key, words: &[Bytes]) -> Outcome {
 
     let len = key.read::<T>()?.len();
     // A negative count allows the same member to be picked again.
-    let may_retry = count < 0 && len > 0;
-    let count = magnitude(count).min(if may_retry { usize::MAX } else { len });
+    let may_repeat = count < 0 && len > 0;
+    let count = magnitude(count).min(if may_repeat { usize::MAX } else { len });
     ReplySize::of_elements(count as u64)
         .check()
         .map_err(|error| key.refuse(error))?;
@@ -171,7 +171,7 @@ pub(super) fn random<T: Members>(key: &mut Key, words: &[Bytes]) -> Outcome {
     key.expect_replies(count * (1 + usize::from(with_values)))?;
 
     let mut rng = key.rng();
-    let ranks = match may_retry {
+    let ranks = match may_repeat {
         true => (0..count).map(|_| below(len, &mut rng)).collect(),
         false => pick_distinct(len, count, &mut rng),
     };

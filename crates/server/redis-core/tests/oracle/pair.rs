@@ -220,10 +220,10 @@ impl Pair {
         let all = self.run_here([&command[..2], &words("1000"), with_values].concat());
         let all = leaves(&self.as_sent(&all));
         let mut all: Vec<_> = all.chunks(1 + with_values.len()).collect();
-        let may_retry = command.get(2).is_some_and(|count| count.starts_with(b"-"));
+        let may_repeat = command.get(2).is_some_and(|count| count.starts_with(b"-"));
         sample.chunks(1 + with_values.len()).all(|picked| {
             let is_known = all.contains(&picked);
-            all.retain(|other| may_retry || *other != picked);
+            all.retain(|other| may_repeat || *other != picked);
             is_known
         })
     }

@@ -169,7 +169,7 @@ pub(crate) fn check(health: &HealthChecks) {
     losses::check(health, &view);
     linearizable_loss(health);
     counts(health, &view);
-    free_space(health);
+    catalog_space(health);
     keyspaces::check(health, &view);
     change_space::check(health, &view);
     redis::check(health);
@@ -364,7 +364,7 @@ fn linearizable_loss(health: &HealthChecks) {
 }
 
 /// Checks whether the catalog is nine tenths full.
-fn free_space(health: &HealthChecks) {
+fn catalog_space(health: &HealthChecks) {
     let keyspaces = KEYSPACES_MAX / 10 * 9;
     let tokens = TOKENS_MAX / 10 * 9;
     let table = health.keyspaces.table();
