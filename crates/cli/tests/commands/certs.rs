@@ -1,6 +1,6 @@
 //! Certificates as an operator makes them.
 
-use dynamokv_security::terms::Terms;
+use dynamokv_security::issue_options::IssueOptions;
 use dynamokv_security::{CertificateInfo, Credentials, Files};
 
 use crate::keyspaces::stderr;
@@ -118,7 +118,7 @@ async fn a_renewal_keeps_hosts_and_roles_and_a_change_of_them_is_named() {
     let certs =
         async |line: &str, code| stderr(&shell, &format!("certs {line} --dir {dir}"), code).await;
     let path = |name: &str| directory.path().join(format!("{name}.crt"));
-    let terms = |name| Terms::read(&path(name)).unwrap();
+    let options_of = |name| IssueOptions::read(&path(name)).unwrap();
     let serial = |name| CertificateInfo::read(&path(name)).unwrap().serial;
 
     certs("create", 0).await;
@@ -135,17 +135,23 @@ async fn a_renewal_keeps_hosts_and_roles_and_a_change_of_them_is_named() {
 
     let said = certs("renew n1 app admin", 0).await;
     assert!(!said.contains("warning"), "{said}");
-    assert_eq!(terms("n1").hosts, hosts);
-    assert_eq!(terms("n1").valid_for.as_secs(), 9 * 86_400);
-    assert_eq!(terms("app").identity.to_string(), "app read/carts/eu%2F");
-    assert_eq!(terms("admin").identity.to_string(), "admin write operate");
+    assert_eq!(options_of("n1").hosts, hosts);
+    assert_eq!(options_of("n1").valid_for.as_secs(), 9 * 86_400);
+    assert_eq!(
+        options_of("app").identity.to_string(),
+        "app read/carts/eu%2F"
+    );
+    assert_eq!(
+        options_of("admin").identity.to_string(),
+        "admin write operate"
+    );
 
     let listed = shell.json(&["certs", "list", "--dir", dir]).await;
     assert!(listed["previous"].to_string().contains(&first), "{listed}");
     assert!(!listed["certificates"].to_string().contains(&first));
 
     certs("node n1", 0).await;
-    assert_eq!(terms("n1").hosts, hosts);
+    assert_eq!(options_of("n1").hosts, hosts);
 
     for (line, warning) in [
         ("node n1 --host kv.test", "lost the host 10.0.0.1"),

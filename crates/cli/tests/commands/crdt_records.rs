@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::backups::{export, fails, place, run};
+use crate::backups::{export, fails, location, run};
 use crate::program::{Dynamokv, exit, single};
 use crate::support::TestNode;
 
@@ -21,7 +21,7 @@ async fn start() -> (TestNode, Dynamokv) {
 
 /// Returns the exit code, and the rejected rows.
 async fn import(shell: &Dynamokv, keyspace: &str, rows: &str) -> (i32, String) {
-    let (_directory, rejects) = place();
+    let (_directory, rejects) = location();
     let args = ["import", "-k", keyspace, "--rejects", &rejects];
     let output = shell.run_with_input(&args, rows.as_bytes()).await;
     (
@@ -32,7 +32,7 @@ async fn import(shell: &Dynamokv, keyspace: &str, rows: &str) -> (i32, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overwrite_resets_sets_and_maps_as_a_whole() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let (_node, shell) = start().await;
     shell.create(&["app"]).await;
 
@@ -46,7 +46,7 @@ async fn an_overwrite_resets_sets_and_maps_as_a_whole() {
     import(&shell, "app", CART).await;
     run(&shell, "set remove -k app tags 7").await;
     let saved = export(&shell, "app").await;
-    run(&shell, &format!("backup create --to {place}")).await;
+    run(&shell, &format!("backup create --to {location}")).await;
 
     import(&shell, "app", &String::from_iter((0..1_200).map(member))).await;
     for line in [
@@ -59,7 +59,7 @@ async fn an_overwrite_resets_sets_and_maps_as_a_whole() {
 
     run(
         &shell,
-        &format!("backup restore --from {place} --yes --overwrite"),
+        &format!("backup restore --from {location} --yes --overwrite"),
     )
     .await;
     assert_eq!(export(&shell, "app").await, saved);
@@ -67,29 +67,29 @@ async fn an_overwrite_resets_sets_and_maps_as_a_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_has_expiries_and_the_ttl_of_its_keyspace() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let (_node, shell) = start().await;
     import(&shell, "carts", CART).await;
     run(
         &shell,
-        &format!("backup create --to {place} --keyspaces carts"),
+        &format!("backup create --to {location} --keyspaces carts"),
     )
     .await;
 
-    let verified = shell.text(&["backup", "verify", "--from", &place]).await;
+    let verified = shell.text(&["backup", "verify", "--from", &location]).await;
     assert!(verified.contains(" 2 keys"), "{verified}");
-    let directory = fs::read_dir(&place).unwrap().next().unwrap().unwrap();
+    let directory = fs::read_dir(&location).unwrap().next().unwrap().unwrap();
     let manifest = fs::read_to_string(directory.path().join("manifest.json")).unwrap();
     assert!(manifest.contains(r#""format": 2"#));
 
-    let restore = format!("backup restore --from {place} --yes --keyspaces carts");
+    let restore = format!("backup restore --from {location} --yes --keyspaces carts");
     run(&shell, &format!("{restore}=copy")).await;
     assert_eq!(export(&shell, "copy").await, CART);
     run(&shell, "counter add -k copy likes").await;
     assert_eq!(export(&shell, "copy").await.matches("expiry").count(), 2);
 
     // That addition has recorded the end of its key, which readers of format 2 would misread.
-    let (_later_directory, later) = crate::backups::place();
+    let (_later_directory, later) = crate::backups::location();
     run(&shell, &format!("backup create --to {later}")).await;
     let directory = fs::read_dir(&later).unwrap().next().unwrap().unwrap();
     let manifest = fs::read_to_string(directory.path().join("manifest.json")).unwrap();
@@ -129,16 +129,16 @@ async fn a_string_and_its_expiry_pass_through_files_and_backups() {
     let session = r#"{"key":"s","type":"expiry","value":"","expires_ms":4102444800000}
 {"key":"s","type":"counter","value_base64":"AP8=","expires_ms":null}
 "#;
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let (_node, shell) = start().await;
     import(&shell, "default", session).await;
 
     let csv = shell.text(&["export", "--format", "csv"]).await;
     import(&shell, "carts", &csv).await;
-    run(&shell, &format!("backup create --to {place}")).await;
+    run(&shell, &format!("backup create --to {location}")).await;
     run(
         &shell,
-        &format!("backup restore --from {place} --yes --keyspaces carts=copy"),
+        &format!("backup restore --from {location} --yes --keyspaces carts=copy"),
     )
     .await;
     assert_eq!(export(&shell, "copy").await, session);

@@ -2,7 +2,7 @@
 
 use dynamokv_gateway::Gateway;
 
-use crate::backups::{export, fails, place, run};
+use crate::backups::{export, fails, location, run};
 use crate::program::{Dynamokv, exit, single};
 use crate::support::{TestNode, eventually, gateway_config};
 
@@ -162,14 +162,14 @@ async fn advice_for_a_key_names_its_keyspace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_that_was_deleted_and_added_to_is_restored_in_each_mode() {
-    let (_directory, place) = place();
+    let (_directory, location) = location();
     let (_node, shell) = start().await;
     shell.create(&["app"]).await;
 
     let restored = async |shell: &Dynamokv, mode: &str| {
         run(
             shell,
-            format!("backup restore --from {place} --yes {mode}").trim_end(),
+            format!("backup restore --from {location} --yes {mode}").trim_end(),
         )
         .await;
         run(shell, "counter get -k app n").await["number"].clone()
@@ -183,7 +183,7 @@ async fn a_counter_that_was_deleted_and_added_to_is_restored_in_each_mode() {
         ("counter add -k app n 2", "2"),
     ];
     expect(&shell, &steps).await;
-    run(&shell, &format!("backup create --to {place} --verify")).await;
+    run(&shell, &format!("backup create --to {location} --verify")).await;
 
     let (_other, empty) = start().await;
     assert_eq!(restored(&empty, "").await, 2);

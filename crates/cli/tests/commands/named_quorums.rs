@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::backups::{export, fails, place, run, through};
+use crate::backups::{export, fails, location, run, through};
 use crate::program::{Dynamokv, single};
 use crate::support::{Redis, TestNode, cluster_with, config, memory};
 
@@ -97,13 +97,17 @@ async fn a_restore_keeps_the_names_in_a_cluster_without_zones() {
     says(&shell, create, 0, "3 zones need 6 replicas").await;
     run(&shell, "put -k k key value").await;
 
-    let (_directory, place) = place();
-    run(&shell, &format!("backup create --to {place} --keyspaces k")).await;
+    let (_directory, location) = location();
+    run(
+        &shell,
+        &format!("backup create --to {location} --keyspaces k"),
+    )
+    .await;
     let alone = single().await;
     let other = Dynamokv::through([alone.address()]);
     run(
         &other,
-        &format!("backup restore --from {place} --keyspaces k=copy --yes"),
+        &format!("backup restore --from {location} --keyspaces k=copy --yes"),
     )
     .await;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::engine::Engine;
 
 const NOT_CHECKED: &str = "engine_suite has NOT checked `Engine::flush`: the engine locks its files. \
-    Override `Disk::kill_and_open`, or run `folder_suite` too.\n";
+    Override `Disk::kill_and_open`, or run `directory_suite` too.\n";
 
 /// Opens the next engine while `engine` is open, and then leaks `engine`, since its destructor may
 /// write what the end of a process would lose.

@@ -133,9 +133,9 @@ impl World {
         let full = &world.disks[2];
         full.set_free_space(full.used() + reserve_bytes * 9 / 16);
 
-        // An engine that last found room would not look again before 64 KiB of writes.
+        // An engine that last found free space would not look again before 64 KiB of writes.
         let engine = world.nodes[2].parts().store().engine();
-        engine.check_room().unwrap_err();
+        engine.check_free_space().unwrap_err();
 
         let client = world.client().await;
         let put = async |key: &String| client.put(format!("new {key}"), "tea").await.is_ok();
@@ -297,7 +297,7 @@ async fn a_cancel_empties_the_disks_that_a_leave_has_filled() {
             for ((node, disk), room) in world.nodes[..3].iter().zip(&world.disks).zip(&rooms) {
                 disk.set_free_space((disk.used() + reserve_bytes * 9 / 16).min(*room));
 
-                // An engine that last found room would not look again before 64 KiB of writes.
+                // An engine that last found free space would not look again before 64 KiB of writes.
                 let engine = node.parts().store().engine();
                 engine.check_free_space().unwrap_err();
             }
