@@ -3,7 +3,8 @@
 //! A *target* is a node that has missed writes. A *key hint* stands for one key, and a *slice hint*
 //! for all keys in one of 1,024 equal token ranges; see [`HintLog`]. A *pass* over the hints of a
 //! target delivers its key hints first, and then its slices. To *release* a hint is to delete it,
-//! together with the copy of the object if this node no longer needs that.
+//! together with the copy of the object if this node no longer needs that. A key or slice is
+//! *marked* while it has a hint, and `Marked` is what a stored hint stands for.
 
 use std::iter;
 use std::num::NonZeroUsize;
@@ -303,6 +304,9 @@ impl HintLog {
     /// target has it durably; a missing entry counts as no. Each accepted hint is
     /// [released](Self::release), and the hint of a slice with the last page of the slice if
     /// every object was delivered.
+    ///
+    /// `keeps` returns whether this node owns a key in the current or the next ring, so that its
+    /// copy must stay. It is called under the key's lock, and must not use the store.
     ///
     /// # Errors
     /// The store's failure. Hints that were released before it stay released.

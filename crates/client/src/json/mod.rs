@@ -1,7 +1,8 @@
 //! `Json`: a typed wrapper of `Client`, which stores values of the caller's own type as JSON, and
 //! merges siblings with the caller's function.
 //!
-//! Invariant: `put` and `modify` replace only values that they have read and decoded.
+//! `put` and `modify` decode the values that they have read before they replace them, so a value of
+//! another type stays. If too few replicas answer its read, `put` may write without that check.
 
 mod unknown_fields;
 
@@ -82,7 +83,8 @@ impl<T: Transport> Client<T> {
     /// # }
     /// ```
     pub fn latest<V>(&self) -> Json<V, T> {
-        // The resolver tells updates that a sibling which their read misses would be lost.
+        // This merge discards siblings. With the resolver `LastWriter`, an update knows that, and
+        // fails after a degraded read instead of overriding a value that it has not seen.
         self.resolving(LastWriter).json(|_, later| later)
     }
 }
@@ -249,7 +251,8 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
     }
 
     fn merge_into(&self, mut merged: Option<V>, siblings: &[Value]) -> Result<Option<V>> {
-        // All readers merge in the same order, so that they agree whatever the function does.
+        // The siblings of one page are sorted, so that readers of the same page agree whatever the
+        // function does. Pages are merged in the order in which they are read.
         let mut siblings = Vec::from_iter(siblings);
         siblings.sort_by_key(|value| (value.time, &value.bytes));
 
@@ -307,8 +310,9 @@ fn with_unknown_fields<V: Serialize + DeserializeOwned>(
         return Ok(new);
     };
 
-    // A field that `V` reads by an alias looks unknown, and would be there twice.
     let whole = unknown.restore(&new, ROOT).map_err(undecodable::<V>)?;
+    // A field that `V` reads by an alias looks unknown, and is now there twice. Decoding refuses
+    // such a value before it is stored.
     decode::<V>(whole.as_bytes())?;
     Ok(whole)
 }

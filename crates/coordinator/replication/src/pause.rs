@@ -31,7 +31,8 @@ pub struct PauseDetector {
     /// The clock of the runtime if none is set.
     clock: OnceLock<Clock>,
     start: Instant,
-    /// Time of the last heartbeat. This and all fields below are in nanoseconds since `start`.
+    /// Time of the last heartbeat. In all fields, times are nanoseconds since `start`, and lengths
+    /// are nanoseconds.
     last_beat: AtomicU64,
     /// Time between the last two heartbeats if it was a lag and no pause, else 0.
     last_gap: AtomicU64,
@@ -39,8 +40,9 @@ pub struct PauseDetector {
     period: AtomicU64,
     /// Length of the last pause.
     last_pause: AtomicU64,
-    /// Sum of all pauses, and their number.
+    /// Total length of all pauses.
     paused: AtomicU64,
+    /// Number of pauses.
     count: AtomicU64,
     /// End of the last long pause; 0 if there was none.
     long_pause_end: AtomicU64,

@@ -3,8 +3,9 @@
 
 use std::net::IpAddr;
 
-/// The names under which a server is reached. `localhost`, IP addresses and names without a dot are
-/// always accepted, since no page from the web has them.
+/// The names under which a server is reached. As a `Host`, `localhost`, IP addresses and names
+/// without a dot are always accepted, since no page from the web has them. An `Origin` must equal
+/// the request's `Host`, or have one of the listed names.
 ///
 /// A page from elsewhere can make a browser send requests. They have the page's `Origin`, unless
 /// the page has pointed its own name at the server: then only their `Host` tells.
@@ -14,7 +15,8 @@ pub struct AllowedHosts(Vec<String>);
 const ANY: &str = "*";
 
 impl AllowedHosts {
-    /// Accepts these host names too; `*` accepts any. Ports are not compared.
+    /// Accepts these host names too. `*` accepts any `Host`, but no further `Origin`. The ports of
+    /// these names are not compared.
     ///
     /// # Errors
     /// Says which of them is not a host name.

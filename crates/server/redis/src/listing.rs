@@ -94,7 +94,8 @@ impl Keyspace<'_> {
             }
         }
 
-        // Nodes count only once none of them is of 0.1.1.
+        // The node has returned no count, as happens while a member may run release 0.1.1. The
+        // remaining keys are listed and counted here.
         let mut pages = Pages::new(self, &Bytes::new(), rest).await?;
         while let Some(page) = pages.next().await? {
             count += page.len() as i64;
@@ -132,8 +133,8 @@ impl Keyspace<'_> {
         Ok(Reply::Null)
     }
 
-    /// Runs `SCAN`. The cursor has no state, so any node goes on from it. A call reads one page,
-    /// which may have no match.
+    /// Runs `SCAN`. The cursor has no state, so any node goes on from it. A call reads pages until
+    /// the cursor has advanced or the keys end, and may find no match.
     pub(crate) async fn scan(self, words: &[Bytes]) -> Result<Reply, Fault> {
         let cursor = lower(&words[1]).parse::<u64>();
         let cursor = cursor.map_err(|_| Fault::new("ERR invalid cursor"))?;
@@ -150,7 +151,9 @@ impl Keyspace<'_> {
         }
 
         let first_token = cursor.saturating_mul(1 << HIDDEN_BITS);
+        // A listing begins above the given token, so subtracting 1 includes `first_token`.
         let mut list = ListKeys::from_token(first_token.saturating_sub(1));
+        // One more key is asked for, since the last one is left to the next call (see below).
         list.limit = Some(count.clamp(COUNT_MIN, COUNT_MAX) as u32 + 1);
         let mut pages = Pages::new(self, pattern, list).await?;
         let mut keys = Vec::new();

@@ -19,8 +19,9 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
     /// never covers a value that is left for another part. So a client that writes with this
     /// context replaces only what it has read.
     ///
-    /// If an actor has many replaced values after the first that is left for another part, the
-    /// context covers them only with that part.
+    /// There is one exception, which keeps contexts small. After an actor's first value that is
+    /// left for another part, its replaced dots must be listed one by one. If they are many, they
+    /// are left to the later parts that reach them.
     ///
     /// If the contexts differ in too many dots, this returns the whole state. O(entries + values),
     /// and the replaced writes between two values of one actor.
@@ -80,14 +81,16 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         let mut dots = 0_u64;
 
         for (actor, known) in self.context.vector().iter() {
-            // All dots up to the first value of another part are one entry of the vector. Each
-            // later one is a dot of its own.
+            // `known` is the actor's counter in the whole state's version vector. The part's vector
+            // can go only up to `contiguous`, just before the first value of another part. Each
+            // later dot must be listed on its own.
             let elsewhere = self.first_elsewhere(&actor, values);
             let contiguous = elsewhere.map_or(known, |first| known.min(first - 1));
             vector.advance(Dot::new(actor.clone(), contiguous));
 
-            // The dots up to `told` are in the vector or in earlier parts. Those up to `due` are
-            // listed one by one; a long stretch of them waits for the part that reaches it.
+            // `told` is the last counter that this part's vector or the earlier parts cover, and
+            // `due` the last that this part lists. That is `known`, unless the stretch is long:
+            // then the dots from `end` on are left to later parts.
             let told = contiguous.max(before.vector().get(&actor));
             let is_short = known.saturating_sub(told) <= DOTS_AHEAD_MAX;
             let due = match end {
@@ -110,6 +113,8 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
 
         let mut context = CausalContext::from(vector);
         context.extend(beyond);
+        // *Marks* are what a context records besides dots, to replace writes that it has not seen:
+        // for last-writer-wins and for retries. Each part carries those that apply to it.
         Some(context.with_marks_of(&self.context))
     }
 

@@ -39,7 +39,8 @@ pub(super) struct Target {
     pub(super) value_bytes_max: usize,
     /// Whether integers, sets and hashes become counters, sets and maps.
     pub(super) keeps_siblings: bool,
-    /// Whether strings are stored as `SET` does with siblings, where a plain `get` cannot read them.
+    /// Whether the keyspace keeps siblings and is meant for Redis strings. A string is then stored
+    /// as `SET` stores it there: as an element, which a plain `get` cannot read.
     is_for_strings: bool,
     /// The time of the cluster shortly before `probed_at`, since the Unix epoch.
     time: Duration,
@@ -113,8 +114,11 @@ impl Target {
         })
     }
 
-    /// Returns the records that replace a key by a value. `ttl` is for a counter, set or map that
-    /// has none.
+    /// Returns the records that, when imported, replace what is stored under `key` with `value`.
+    ///
+    /// `value.ttl` is the TTL that the key has in Redis. `ttl` is the option `--ttl`, for keys
+    /// without one; zero means never. Here it applies only to keys that are stored as elements: the
+    /// caller passes it on with the other records.
     pub(super) fn records(
         &self,
         key: &Bytes,
@@ -145,6 +149,7 @@ impl Target {
         let of_element = value.ttl.or(ttl).map(|_| 0);
         let element = |sort, bytes, content_type| {
             let mut element = record(sort, bytes, content_type, of_element);
+            // The note is a second, empty value, which says when the whole key expires.
             element.values.push(expiry_note(key_ttl.map(end_ms)));
             element
         };
@@ -154,6 +159,8 @@ impl Target {
                 .into_iter()
                 .map(|(name, bytes)| element(sort_key(kind, &name), bytes, None))
                 .collect(),
+            // A keyspace with siblings has no kind of element for strings: it stores them as the
+            // bytes of the key's counter. The missing content type tells them from numbers.
             Form::Whole {
                 body,
                 media_type: None,
@@ -194,7 +201,8 @@ pub(super) async fn keyspace_info(nodes: &Nodes, keyspace: &str) -> Result<Keysp
     }
 }
 
-/// Returns whether Redis clients get a keyspace that has the name of a database as that database.
+/// Returns whether Redis clients that select a database get `keyspace`, which has the name for that
+/// database. They do not if a keyspace of that name was created for another use.
 pub(super) async fn is_database(nodes: &Nodes, keyspace: &str) -> Result<bool> {
     let keyspace_query = KeyspaceQuery::default().into_program();
     match send::<KeyspaceInfo>(nodes, keyspace, Bytes::new(), keyspace_query).await {

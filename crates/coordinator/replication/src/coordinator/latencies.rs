@@ -70,9 +70,11 @@ impl Latencies {
     }
 
     /// Sorts the live owners of a key: this node, those of its zone, the others; slow ones last
-    /// within each group. A node that has never answered counts as fast. Among the fast ones, an
-    /// owner takes those whose ids follow its own: its reads then share fewer and larger messages,
-    /// and each owner is still asked by as many others.
+    /// within each group. A node that has never answered counts as fast.
+    ///
+    /// If this node is an owner, it orders the fast ones by id, beginning after its own and
+    /// wrapping around. Its reads thus go to the same few nodes, in fewer and larger messages. Each
+    /// node begins at another id, so the load stays even.
     ///
     /// Returns whether the read should ask one more than `quorum`: a slow node whose probe is due.
     pub(super) fn order(&self, view: &View, owners: &mut [NodeId], quorum: usize) -> bool {

@@ -8,7 +8,9 @@
 //! 4. A read without a quorum leaves its batch, and may be [retried](super::attempts).
 //!
 //! A *view* is this node's snapshot of the rings and the live members. A *probe* is an extra
-//! request to a node that was slow, to measure it again.
+//! request to a node that was slow, to measure it again. A node is *quiet* if it owes an answer and
+//! has sent nothing for a few round trips, and *avoided* while its circuit breaker is open. The
+//! *fence* in a request identifies the sender's view, so that a replica can refuse an outdated one.
 //!
 //! Invariant: an attempt has one view, and counts no answer to another attempt.
 
@@ -118,6 +120,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         let is_near = |node: &NodeId| view.shares_zone(*node);
         let probes = is_probe_due && (!is_local || plan.first.iter().take(needed + 1).all(is_near));
 
+        // *Full* owners are out of disk space, so their latest writes may be on fallbacks.
         let full = self.shared.full_owners(view, &plan.owners, plan.mode);
         let mut attempt = ReadAttempt {
             read: TimedRead::start(plan, full, get.options.degrade, began),
@@ -273,12 +276,15 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         self.read.on_answer(shared, node, answer);
     }
 
+    /// Asks further owners in place of those that have turned quiet.
     fn on_quiet(&mut self, shared: &Shared<S, M, T>, view: &View) {
         shared.hedge(view, &mut self.read.op, self.get.options.is_local());
     }
 
+    /// Reacts to a timer: another `slow_after` has passed, whether or not a node is quiet.
     fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool {
         self.read.on_slow(shared, view, self.get.deadline);
+        // A read always wants the next alarm too.
         true
     }
 

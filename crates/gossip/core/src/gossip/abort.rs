@@ -1,11 +1,12 @@
 //! Aborts a membership change, and keeps requests out of the next one.
 //!
-//! The program decides both by consensus. Section 0015 of `docs/internals/decisions.md` has the
-//! rules.
+//! The caller of this crate decides both by consensus, and this file only applies the result.
+//! Section 0015 of `docs/internals/decisions.md` has the rules.
 //!
 //! A *request* is a node's wish to join, leave or change, which the planner turns into the next
 //! change. It is *held* while the planner must leave it out. A removed member is *vacant* while it
-//! waits for a replacement.
+//! waits for a replacement. The *former self* of a node with an empty disk is the member whose
+//! address and name that node has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,8 +44,10 @@ impl Gossip {
         std::mem::replace(&mut self.held, held) != self.held
     }
 
-    /// Ends the open change without effect, if it is this one. The current ring takes its number.
-    /// No node may have read from its ring, or ever do so. Returns whether it was open.
+    /// Ends the open change without effect, if it is `change`, and returns whether it was. The
+    /// current ring takes over the number of the change, so that nodes which missed the abort are
+    /// refused. The caller must ensure that no node has read, or will read, from the ring that the
+    /// change would have created.
     #[doc(hidden)]
     pub fn abort(&mut self, change: ChangeId) -> bool {
         let is_open = |ring_state: &&mut RingState| ring_state.open_id() == Some(change);
@@ -110,6 +113,8 @@ impl Gossip {
         let id = request.node;
         match request.wish {
             MembershipRequest::Remove => self.is_vacant(id).then_some(WaitReason::Replacement(id)),
+            // A held joiner is shown to the planner as not live, so the planner gives `Down` as its
+            // reason. This puts the true reason in its place.
             _ if request.waits_for == Some(WaitReason::Down) => {
                 let state = self.member(id).filter(|_| self.is_live(id));
                 let former_self = state.and_then(|state| self.held_by_former_self(state));

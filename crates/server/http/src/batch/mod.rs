@@ -2,7 +2,7 @@
 //! the body, this file runs the operations, and `outcome` writes the response.
 //!
 //! A *charge* is memory that a buffer takes from the budget of the process, if that has a memory
-//! limit.
+//! limit. `Request::charge` is unrelated: it takes time off the timeout of a request.
 
 pub(crate) mod operation;
 pub(crate) mod outcome;
@@ -144,7 +144,8 @@ struct Run {
 impl Run {
     /// Returns the answers in the order of the operations.
     async fn all(&self, operations: Vec<Operation>) -> Vec<Finished> {
-        // The items of a key that is deleted whole share its order.
+        // Items of one key usually run independently. If the batch deletes the whole key, all
+        // operations on that key and its items run in one sequence, in the order of the batch.
         let deletes = operations.iter().filter(|one| one.deletes_all());
         let whole = BTreeSet::from_iter(deletes.map(|one| one.request.key.clone()));
 
@@ -192,12 +193,13 @@ impl Run {
             let written = operation.conditions.write(&self.backend, request).await?;
             return Ok(written.into());
         }
-        // That is a `delete_all`. All that remains after it is a get.
+        // Of the remaining operations, only a `delete_all` has such a deadline.
         if let Some(deadline_ms) = request.operation.deadline_of_removal() {
             *deadline_ms = self.deadline_ms;
             return Ok(self.backend.send::<Deleted>(request).await?.into());
         }
 
+        // Any other operation is a get, whose values must fit into the response.
         let affordable = self.backend.response_bytes_max() / body::ENCODING_COPIES;
         let bytes_max = READ_BYTES_MAX.min(affordable);
         check_room(self.bytes_read.load(Relaxed), bytes_max)?;

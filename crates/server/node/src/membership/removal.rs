@@ -28,7 +28,8 @@ impl Removal<'_> {
     pub(crate) async fn request(&self, node: NodeId) -> Result<(), AdminError> {
         self.test_disk().await?;
 
-        // Gossip has nothing to remove of a former joiner that it has not met.
+        // A node that was only joining is out once its join is withdrawn. If gossip has never heard
+        // of that node, there is no member left to remove.
         let was_joining = self.end_join(node).await?;
         let gossip = self.registers.cluster.gossip();
         if was_joining && gossip.with(|gossip| gossip.member(node).is_none()) {
@@ -56,8 +57,11 @@ impl Removal<'_> {
         self.save(&earlier).await
     }
 
-    /// Takes the node out of the open change if it only joins there; see
-    /// [`cancel::before_removal`]. A removal that overrides the majority needs no vote.
+    /// Withdraws the node's join, if the membership change in progress would add the node and can
+    /// still be aborted; see [`cancel::before_removal`]. Returns whether it has withdrawn a join.
+    ///
+    /// That edits the catalog, which takes the votes of a majority. With `without_majority`, a
+    /// failed vote is no error, and the result is `false`.
     pub(crate) async fn end_join(&self, node: NodeId) -> Result<bool, AdminError> {
         match cancel::before_removal(self.registers, &self.registers.metadata, node).await {
             Err(error) if !self.without_majority => Err(AdminError::Unknown(format!(
@@ -81,7 +85,9 @@ impl Removal<'_> {
             AdminError::Precondition(cluster.with_names(&reason))
         })?;
 
-        // The report needs the present ring, which the removal may replace during any wait.
+        // If the removals take most replicas of a partition, writes to linearizable keys may be
+        // lost, which is reported to operators. That comes first: it needs the present ring, which
+        // the removal may replace during any wait.
         if self.without_majority {
             let reported = lost_votes::report_removals(self.registers).await;
             reported.map_err(|error| AdminError::Failed(error.to_string()))?;

@@ -35,7 +35,8 @@ use crate::objects::ProgramReply;
 
 /// The name under which a command calls a program as a function of its register.
 pub(super) const NAME: &str = "redis";
-/// About 1,000 years, which any date can show. A longer ttl means "never", and is cut to it.
+/// About 1,000 years, which any date can show. A longer ttl is cut to this, so the key still has an
+/// expiry.
 pub(crate) const TTL_MS_MAX: u64 = 1_000 * 365 * 24 * 3_600_000;
 
 /// What a program finds at its key.
@@ -45,7 +46,8 @@ pub(crate) struct Input {
     pub(crate) entry: Option<Entry>,
     /// What `WATCH` compares. Only a register has one.
     pub(crate) stamp: Option<Stamp>,
-    /// The index of the value.
+    /// An index of the collection in the value, if it has one. Commands search it instead of
+    /// decoding and scanning the value.
     pub(crate) shared: Option<Arc<SharedCollection>>,
 }
 
@@ -75,6 +77,8 @@ impl Runner {
             .map_or(usize::MAX, |it| it as usize);
         context.value_bytes_max = limit.min(config.value_bytes_max);
         context.stopwatch = Some(heavy::cpu_time);
+        // *Agreement* means that no other command runs on the key meanwhile. Without it, commands
+        // whose effect depends on the value are refused.
         context.has_agreement = !keyspace.last_writer;
         context.runs_scripts = config.redis_scripts;
         context.seed = registers.ballots.random();
@@ -82,6 +86,7 @@ impl Runner {
         Self {
             context,
             keyspace,
+            // Format 11 is on only when no member runs release 0.1.1 any more.
             takes_announcements: registers.has_format_11()
                 && keyspace.requests_per_second.is_none(),
         }
@@ -122,7 +127,11 @@ impl Runner {
     ) -> Result<(Bytes, Change), Exceeded> {
         let key = Key::new(name.clone(), found.entry, self.context).sharing(found.shared);
         let (mut answer, change) = program.run_within(key, found.stamp, allowance, work)?;
+        // A program without commands also asks whether the keyspace accepts transactions over
+        // several keys, which are not atomic.
         answer.is_non_atomic = self.keyspace.non_atomic && program.commands.is_empty();
+        // The sender learns that it has created a key, since creating keys is quicker after an
+        // announcement.
         let is_new = found.stamp.is_some_and(|stamp| stamp.version == 0);
         answer.is_new_key = is_new && change != Change::None && self.takes_announcements;
         Ok((answer.encode_to_vec().into(), change))
@@ -168,6 +177,7 @@ fn found(registers: &Registers, key: &ObjectKey, register: &Register, now: &Now)
     stamp.version = register.version;
     stamp.exists = entry.is_some();
     stamp.at_ms = now.ms;
+    // This is how long a delete is remembered: for the idempotency window.
     stamp.memory_ms = now.window_ms;
 
     let share = |entry| registers.collections.share(key.token(), entry);
@@ -190,7 +200,8 @@ pub(crate) async fn read(
         return Err(no_scripts(registers.me));
     }
 
-    // On a single node a read never waits, and one `MGET` has many.
+    // This lets other tasks run now and then. On a single node a read never waits, so an `MGET` of
+    // many keys would otherwise keep the thread to itself.
     consume_budget().await;
     let register = match options {
         Some(options) => {
@@ -239,6 +250,9 @@ pub(crate) async fn write(
     call.argument = program.clone();
     let mut command = command(call, attempt.repeated, attempt.age, &registers.now());
     command.deadline_ms = attempt.deadline_ms.unwrap_or(0);
+    // The *slot* is the name under which the register remembers this write, so that a retry is not
+    // applied twice. It is the idempotency key; without one, `decide` picks a slot. The id also
+    // covers the program, which tells a retry from another write in that slot.
     let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
     let slot = attempt.key().filter(|_| !planted::is("program-repeated"));
     let decided = decide(registers, key, command, slot, id, deadline).await;

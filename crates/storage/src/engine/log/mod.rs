@@ -5,6 +5,8 @@
 //! newest value: its file, offset and length. The values stay on disk, where the operating system
 //! caches them. The index is a copy-on-write tree, so a snapshot is a clone of it.
 //!
+//! A *step* is one entry of a record: a put without its value, a delete, or a note for recovery.
+//!
 //! ```text
 //!  log-0000000003  log-0000000007  log-0000000008        segments, the oldest first
 //!  [put a][put b]  [del a][put c]  [mark][put b] 000000  one record for each batch; zeros after the end
@@ -22,7 +24,7 @@
 //! - A value that `read` or `scrub` finds damaged stays in the index as lost, so that no older one
 //!   takes its place.
 //! - `keeper` is the background thread, which writes marks and index files and compacts. Simulators
-//!   do without it and call each step.
+//!   do without it and run its work themselves.
 //! - `files` is the interface to the file system.
 
 mod append;
@@ -122,7 +124,7 @@ impl Default for LogOptions {
 /// memory and takes about 50 bytes for each, plus the key.
 ///
 /// Writes are cheap. Reading a value that the operating system has not cached costs one disk
-/// access. The same holds for each step of an iteration, since values are stored in the order of
+/// access. The same holds for each value of an iteration, since values are stored in the order of
 /// the writes.
 pub struct LogEngine {
     core: Arc<Core>,
@@ -148,7 +150,7 @@ struct Core {
     free_space: FreeSpaceGuard,
     /// Why nothing more is written.
     failure: Mutex<Option<Error>>,
-    /// Why the last step of the background work failed.
+    /// Why the last round of the background work failed.
     upkeep_failure: Mutex<Option<Error>>,
     /// Whether the files must stay readable for earlier releases.
     is_format_held: AtomicBool,
@@ -312,7 +314,7 @@ impl Engine for LogEngine {
 }
 
 impl LogEngine {
-    /// Runs one step of the background work: writes marks and index files, and compacts. Returns
+    /// Runs one round of the background work: writes marks and index files, and compacts. Returns
     /// whether there is more to do.
     ///
     /// # Errors

@@ -4,8 +4,13 @@
 //!
 //! Rival proposers ask the old owners for commit and for abort, and each owner grants one of them.
 //! That stands for the catalog's Paxos. Nodes learn of an abort one by one, and restart at any
-//! time. The write is a strict put, or the accept of a register, whose catch-up is then the copy. A
-//! sloppy put may also leave a hint.
+//! time. The one write stands for a put with a strict quorum, and also for a Paxos accept on a
+//! linearizable key, where the new owner's catch-up plays the part of the copy. A put with a sloppy
+//! quorum may also leave a hint.
+//!
+//! Each node goes through these *stages*: `Announced` (it knows the change), `Double` (it writes to
+//! both rings), `Streamed` (it has the data that it gains), and `ReadNew` (it reads from the new
+//! ring). The last cannot be undone, so this model ends there.
 
 use super::*;
 
@@ -20,12 +25,20 @@ const TARGET: usize = 2;
 /// A safety rule. The tests break each in turn, to show that a check then fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AbortRule {
+    /// Commit and abort each need the votes of a majority of the old owners.
     MajorityDecides,
+    /// A node remembers its vote after a restart.
     VotesAreDurable,
+    /// No node reads from the new ring before the commit.
     ReadsAwaitCommit,
+    /// The commit is proposed only after the joiner has its data.
     CommitAwaitsJoiner,
+    /// The joiner holds no hint for an old owner, since an abort would lose it.
     OnlyOldMembersAreFallbacks,
+    /// An abort gives the old ring the number of the change, so a node that is back in the old ring
+    /// refuses writes that were routed for the change.
     AbortTakesNumber,
+    /// What the joiner has copied for an aborted change does not count for the next one.
     GainsLapse,
 }
 
@@ -43,6 +56,7 @@ struct Run {
 }
 
 struct AbortModel {
+    /// The parent model, which advances the stages, copies and writes.
     stages: Model,
     broken: Option<AbortRule>,
 }
@@ -97,9 +111,12 @@ impl AbortModel {
     /// Restarts a node. It cannot know whether it has *sealed* its stage, that is, begun to refuse
     /// senders that are too far behind, and so assumes that it has.
     fn restart(&self, mut run: Run, node: usize) -> Option<Run> {
+        // Only an old owner at `Double` may have sealed, which it does when the joiner copies from
+        // it.
         let is_source = node != JOINER && run.state.progress.stages[node] == Some(Stage::Double);
         run.state.progress.sealed |= Set::from(is_source) << node;
         if !self.follows(AbortRule::VotesAreDurable) {
+            // The node forgets its vote for the abort, and so can vote for the commit too.
             run.for_abort &= !(1 << node);
         }
         Some(run)
@@ -113,17 +130,21 @@ impl AbortModel {
         self.is_decided(run.for_abort).then_some(run)
     }
 
-    /// Begins the change again, under the next number.
+    /// Begins the change again, under the next number, once all nodes are back in the old ring.
+    /// Stages and votes start afresh, and the old owners keep their data.
     fn retry(&self, run: Run) -> Option<Run> {
         let mut state = State {
             progress: Progress::default(),
             ..run.state
         };
+        // `sources` has the old owners that the joiner has copied from. The joiner has come back
+        // empty, so it must copy again.
         if self.follows(AbortRule::GainsLapse) {
             state.sources = Default::default();
         }
 
-        // An unfinished write is refused by its number, and counts its copies anew.
+        // A write without its quorum still has the number of the aborted change, and is refused. It
+        // is sent again, so its earlier acknowledgements do not count.
         let sets = self.stages.write_sets();
         if !sets.iter().all(|set| is_majority(state.acknowledged, *set)) {
             state.acknowledged = 0;
@@ -218,6 +239,8 @@ impl AbortModel {
     }
 }
 
+/// Returns a model for each `route`, the stage of the write's sender: at `Double` the write goes to
+/// both rings, and at `Announced` only to the old one.
 fn abort_models(broken: Option<AbortRule>) -> [AbortModel; 2] {
     [Stage::Double, Stage::Announced].map(|route| AbortModel {
         stages: Model::new(NEW, Some(route), None),
