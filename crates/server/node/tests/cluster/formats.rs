@@ -87,7 +87,7 @@ fn redis_answers() {
 #[test]
 fn redis_keyspace_queries() {
     check_fields::<KeyspaceQuery>(
-        r#"48 01   = is_inquiry: true
+        r#"48 01   = is_keyspace_query: true
            50 ac02 = commands: 300
            5a 0161 = refused: "a"
            62 0161 = keyspaces: ["a"]
