@@ -155,7 +155,7 @@ kinds! {
     Disk "disk" Degraded after 0:
         "the disk has lost or damaged data"
         => "check the disk (`dmesg`); the other replicas restore the lost data if the disk has \
-         room for it"
+         the space"
     Lost "lost" Degraded after 0:
         "the values of some keys are lost, and no replica has them"
         => "write or delete each key (`dynamokv put`, `dynamokv delete`), or restore a \
