@@ -243,6 +243,9 @@ async fn a_node_refuses_to_start_on_a_full_disk() {
     for options in [STANDALONE, MEMBER] {
         let said = refused(disk.node(options)).await;
         let path = disk.inside().display().to_string();
-        assert!(said.contains(&path) && said.contains("room"), "{said}");
+        assert!(
+            said.contains(&path) && said.contains("free some space"),
+            "{said}"
+        );
     }
 }
