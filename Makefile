@@ -52,7 +52,7 @@ test-examples:
 # The tests that need a feature which `cargo test` lacks, such as RocksDB, or that have cases for one.
 feature_tests = crash engine_store engines directories log_disk planted rocksdb
 # The unit tests that have run in the first tier, and that no feature changes.
-repeated_tests = kind(lib) & (package(dynamokv-node) | package(dynamokv-storage) & !test(/rocks|directory|check/))
+repeated_tests = kind(lib) & (package(dynamokv-node) | package(dynamokv-storage) & !test(/rocks|director(y|ies)|check/))
 test-features:
 	@scripts/setup.sh cargo-nextest
 	scripts/cargo.sh full build
