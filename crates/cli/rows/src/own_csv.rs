@@ -164,7 +164,8 @@ impl Siblings {
         let follows = match self.columns.number(row) {
             "1" => false,
             label if element_csv::is_label(label) => {
-                element_csv::are_halves(&self.first_number, label)
+                // A third row repeats the number, and is a record of its own like any repeated row.
+                self.labels.len() < 2 && element_csv::are_halves(&self.first_number, label)
             }
             _ => !element_csv::is_label(&self.first_number),
         };

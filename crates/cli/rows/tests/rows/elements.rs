@@ -37,6 +37,21 @@ fn all_forms_say_the_same() {
 }
 
 #[test]
+fn a_repeated_number_is_a_record_of_its_own() {
+    for rows in [
+        "k,f,v,map\nk,f,1,map-counter\nk,f,2,map-counter\n",
+        "k,,v,string\nk,,1,counter\nk,,2,counter\n",
+    ] {
+        let file = format!("key,sort,value,sibling\n{rows}");
+        let numbers: Vec<_> = records(file.as_bytes(), &Options::default())
+            .into_iter()
+            .map(|record| record.element.unwrap().number)
+            .collect();
+        assert_eq!(numbers, [Some(1), Some(2)], "{rows}");
+    }
+}
+
+#[test]
 fn a_row_that_does_not_fit_its_type_is_bad() {
     let csv = "key,type,field,number,expires\n\
                a,list,,1,\na,counter,x,1,\na,set,x,,\na,map,x,,\na,map,x,1.5,\na,counter,,1,5ms\n";

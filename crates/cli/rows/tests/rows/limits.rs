@@ -16,13 +16,11 @@ fn the_rows_of_one_key_end_at_the_limit() {
     let found = records(full.as_bytes(), &options);
     assert_eq!(found[0].values.len(), SIBLINGS);
 
-    let halves = "k,f,1,map-counter\n".repeat(SIBLINGS);
-    for file in [full + "k,,,2\n", format!("{header}k,f,,map\n{halves}")] {
-        let error = read(file.as_bytes(), &options).map(drop).unwrap_err();
-        let cause = "line 2: the column \"sibling\" continues this key in line 65538, above the \
-                     limit of 65536 siblings";
-        assert!(error.starts_with(cause), "{error}");
-    }
+    let file = full + "k,,,2\n";
+    let error = read(file.as_bytes(), &options).map(drop).unwrap_err();
+    let cause = "line 2: the column \"sibling\" continues this key in line 65538, above the \
+                 limit of 65536 siblings";
+    assert!(error.starts_with(cause), "{error}");
 }
 
 #[test]
