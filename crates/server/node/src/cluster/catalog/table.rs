@@ -129,6 +129,7 @@ impl Table {
                 let is_kept = !is_forgotten(record, horizon_s);
                 if !is_kept {
                     *digest ^= hash(record);
+                    self.open.remove(name);
                     names.push(name.clone());
                 }
                 is_kept
@@ -296,5 +297,18 @@ mod tests {
         assert_eq!(ours.forget(2), ["token/1"]);
         pull(&mut ours, &theirs);
         assert_eq!(ours.digest(), table([token(2, 0)]).digest());
+    }
+
+    #[test]
+    fn a_forgotten_entry_leaves_no_open_ballot() {
+        let ballot = Ballot {
+            number: 1,
+            nonce: 1,
+        };
+        let mut ours = table([token(1, 0), CatalogRecord::prepare("token/1", ballot)]);
+        assert_eq!(ours.open.len(), 1);
+
+        ours.forget(2);
+        assert!(ours.open.is_empty());
     }
 }
