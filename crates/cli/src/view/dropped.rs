@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{bytes, counted};
 use crate::output::{Ink, Tone, View};
 
-/// A keyspace before, while or after it is dropped.
+/// A keyspace before or after it is dropped.
 #[derive(Debug, Serialize)]
 pub(crate) struct DroppedKeyspace {
     keyspace: String,
@@ -60,19 +60,15 @@ impl DroppedKeyspace {
 impl View for DroppedKeyspace {
     fn human(&self, ink: Ink) -> String {
         let subject = self.subject();
-        match (self.ordered, self.finished) {
-            (false, _) => format!("{subject}: dry run, nothing was changed\n"),
-            (true, false) => {
-                format!("{subject}: drop started; `dynamokv keyspace list` shows its progress\n")
-            }
-            (true, true) => {
-                let done = match self.deletion {
-                    Deletion::Drop => "dropped",
-                    Deletion::Clear => "cleared",
-                    Deletion::Discard => "discarded",
-                };
-                ink.paint(Tone::Good, &format!("{subject}: {done}")) + "\n"
-            }
+        if !self.finished {
+            return format!("{subject}: dry run, nothing was changed\n");
         }
+
+        let done = match self.deletion {
+            Deletion::Drop => "dropped",
+            Deletion::Clear => "cleared",
+            Deletion::Discard => "discarded",
+        };
+        ink.paint(Tone::Good, &format!("{subject}: {done}")) + "\n"
     }
 }

@@ -181,13 +181,13 @@ impl Identity {
     /// Creates an identity.
     ///
     /// # Errors
-    /// [`Error::Text`] if the name is not 1 to 253 letters, digits, `.`, `_` and `-`.
+    /// [`Error::Text`] if the name is not 1 to 253 letters, digits, `.`, `_`, `-` and `*`.
     pub fn new(name: &str, grants: Vec<Grant>) -> Result<Self> {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte);
         if !(1..=NAME_MAX).contains(&name.len()) || !name.bytes().all(plain) {
             return Err(Error::text(
                 name,
-                "a name has 1 to 253 letters, digits, `.`, `_` and `-`",
+                "a name has 1 to 253 letters, digits, `.`, `_`, `-` and `*`",
             ));
         }
         Ok(Self {
