@@ -8,6 +8,9 @@
 //! joining node is a fallback for the current ring only once reads have moved to the next one. A
 //! read always has one set.
 //!
+//! A *zone quorum* derives R or W from the zones of the owners: `local` asks for a majority in the
+//! coordinator's zone, and `each-zone` for one in every zone.
+//!
 //! Invariant: a write gets a plan only if the live nodes could make up W in every set. So a write
 //! without a plan has stored nothing, and fails as "not applied" instead of "unknown".
 //!
@@ -36,7 +39,7 @@ pub enum LocalRole {
 /// The live nodes that are no owners, in the order of the sloppy quorum, without the coordinator.
 ///
 /// They are ranked at the first use, which walks all members. An operation whose owners answer
-/// never needs that.
+/// never needs that. A caller may instead *give* the ranking, as a `Vec` of nodes.
 #[derive(Clone)]
 pub struct Fallbacks {
     /// `None` if the ranking was given.
@@ -248,6 +251,7 @@ impl WritePlan {
     #[must_use]
     pub fn without_own_hint(mut self) -> Self {
         if self.local != LocalRole::Owner {
+            // This role also stands for a node that stores nothing.
             self.local = LocalRole::Owner;
             self.fallbacks.include_coordinator();
         }

@@ -15,7 +15,9 @@
 //! Each ring gets its fallbacks by itself. So a node that has stored its copy for one ring may be
 //! asked again, to hold it as a hint for the other. It never has two open requests.
 //!
-//! A [`ZoneQuorum`] adds a condition to step 3: see [`by_zone`].
+//! A [`ZoneQuorum`] adds a condition to step 3: see [`by_zone`]. An `each-zone` write needs a
+//! majority in every zone. A `local` one waits for that of this node's zone, except for slow
+//! owners.
 //!
 //! Invariant: no node counts twice towards the W of a ring. A slot counts once, however many copies
 //! it has, and in each ring a node is asked for one slot only.
@@ -197,6 +199,7 @@ impl PutOp {
         let mut spares_any = false;
         for at in order {
             let slot = &mut self.slots[at];
+            // A `local` write waits for this owner no longer.
             slot.is_late = true;
 
             let lacking = slot.sets_without(Request::is_copied);
@@ -302,6 +305,8 @@ impl PutOp {
     /// Returns the nodes that were asked for one set, and may be asked for the other when they
     /// have their copy.
     fn reusable(&self) -> impl Iterator<Item = NodeId> {
+        // A second request only helps to reach W, so a fallback's copy must count, and the client
+        // must still wait.
         let is_useful = self.sets > 1
             && self.mode == QuorumMode::Sloppy
             && !self.responded
@@ -377,6 +382,7 @@ impl PutOp {
                 self.free_sets(*node) & Slot::bit(set) != 0
                     && self.requests_to(*node).any(Request::is_pending)
             });
+            // The copies that the set lacks even with all requests that have not failed.
             let unasked = self.lacking(set, Request::may_be_copied);
             unasked > 0 && may_follow.count() < unasked
         })

@@ -22,11 +22,13 @@ use crate::timestamp::Timestamp;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLiveness {
     pub(crate) heartbeat: u64,
-    /// The greatest heartbeat that was received in full. A heartbeat that was completed from its
-    /// last two bytes is right, unless its message was in transit for hours.
+    /// The greatest heartbeat that was received in full. Gossip usually carries only the low 16
+    /// bits, from which the receiver infers `heartbeat`. That is right unless the message was in
+    /// transit for hours.
     pub(crate) confirmed: u64,
     pub(crate) live: bool,
-    /// Whether the node counts as down in any case: it is about to stop, or is outdated.
+    /// Whether the node counts as down in any case: it is about to stop, or lacks a feature that
+    /// this node requires.
     pub(crate) excluded: bool,
     /// Whether the heartbeat was seen to advance.
     has_advanced: bool,
@@ -106,7 +108,7 @@ impl PeerLiveness {
         counts.then_some(age)
     }
 
-    /// Records that the node responded or sent a message, to this node or to one that reports it.
+    /// Records that the node itself has responded or sent a message to this one.
     pub(crate) fn record_success(&mut self, now: Timestamp) {
         self.record_indirect_ack(now);
         self.answered_at = now;

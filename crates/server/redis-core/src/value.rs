@@ -2,6 +2,9 @@
 //!
 //! A store keeps a value as bytes, the *body*, with a media type that tells its kind. A *record* is
 //! one field, member or item in the body. *Work* is estimated CPU time in nanoseconds.
+//!
+//! A decoded collection keeps the body that it came from, and notes its changes beside it. So an
+//! encoding copies most records in runs, and handles only the *edits* one by one.
 
 pub(crate) mod element;
 mod hash;
@@ -77,6 +80,8 @@ impl Kind {
 
 /// A decoded hash, set, sorted set or list.
 pub(crate) trait Collection: Any + Debug + Send + Sync {
+    /// Returns its sizes: the records, the bytes of its encoding and of the body that it keeps, the
+    /// edits, and the *slots* that it has allocated for added records.
     fn extent(&self) -> Extent;
 
     fn encode(&self) -> Bytes;
@@ -90,7 +95,8 @@ pub(crate) trait Collection: Any + Debug + Send + Sync {
         self.extent().size
     }
 
-    /// The work of a clone, and of an encoding without its bytes.
+    /// The work of one pass over the records. A clone costs that, and an encoding also copies the
+    /// bytes.
     fn passing_work(&self) -> u64 {
         let extent = self.extent();
         cost::of_visits(extent.edits) + extent.len as u64
@@ -112,7 +118,7 @@ pub(crate) trait Decode: Collection + Clone + Default {
     /// The work of decoding one field, member or item.
     const DECODING_WORK: u64;
 
-    /// Passes one field, member or item of an encoding. Returns `None` if it is cut off.
+    /// Takes one record off the front of `body`. Returns `None` if it is cut off.
     fn take_record<'a>(body: &mut &'a [u8]) -> Option<Record<'a>>;
 
     /// Returns the collection of the records that a [`Scan`] has chosen, or `None` if they are

@@ -38,7 +38,8 @@ impl Keyspace<'_> {
         self.query_keyspace(get.into()).await
     }
 
-    /// Checks that role, and counts commands against the request quota.
+    /// Checks that role, counts so many commands against the request quota, and returns fresh
+    /// keyspace info.
     pub(crate) async fn admit(&self, commands: usize) -> Result<KeyspaceInfo, Fault> {
         self.ask(counting(commands)).await
     }

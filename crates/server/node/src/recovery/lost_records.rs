@@ -21,7 +21,8 @@ use crate::local::problems::redaction::KeyName;
 /// Records that are fetched at the same time.
 const AT_ONCE: usize = 64;
 
-/// Returns whether a member mends a loss while it runs, and so needs no refill for it.
+/// Returns whether a member mends a loss key by key while it runs. It then needs no *refill*, which
+/// repairs whole partitions from the other owners.
 pub(crate) fn is_mended_in_place(loss: &Loss) -> bool {
     let entry = loss.entry.as_ref();
     entry.is_some_and(|(family, _)| [Family::OBJECTS, Family::TOMBSTONES].contains(family))
@@ -84,6 +85,7 @@ impl Mender {
             return false;
         }
 
+        // A lost confirmation of a tombstone needs no copy: the tombstone is confirmed again.
         if let Err(error) = base.store.reset_lost_confirmations() {
             worker.failed(error);
         }
@@ -138,7 +140,8 @@ async fn mend(
             acceptor.delete_damaged(partition, key)?;
             return Ok(true);
         }
-        // The read deletes the record, and makes this node catch up with the partition.
+        // The read deletes the record, and makes this node catch up with the partition. It fails
+        // as damaged only while the acceptor keeps such records, for lack of other owners.
         return match acceptor.read(partition, key) {
             Err(StorageError::Damaged { .. }) => Ok(false),
             read => Ok(read.map(|_| true)?),
@@ -148,6 +151,7 @@ async fn mend(
     if !replace_damaged(repair, view, std::slice::from_ref(key)).await? {
         return Ok(false);
     }
+    // All owners have answered. If the record is still damaged, none of them had a copy.
     if base.store.delete_damaged(key)? {
         tracing::warn!(%key, "lost record without copies deleted");
     }

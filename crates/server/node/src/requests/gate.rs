@@ -76,6 +76,9 @@ impl Gate {
             call.move_to(incarnation);
         }
         self.keyspace(&keyspace, &mut call).map_err(doubted)?;
+        // With siblings, a program that writes gets here only in the keyspace of a Redis database
+        // that it has yet to create. That will fail if too many members are down, so the refusal is
+        // noted for the health check.
         if matches!(&call, Call::Program(run) if run.write.is_some())
             && keyspace.keeps_siblings()
             && !first_use::blocked_by(core).is_empty()
@@ -85,6 +88,7 @@ impl Gate {
 
         self.quorum(view, &keyspace, &mut call)?;
         call.options().timeout = call.method().timeout(call.options().timeout)?;
+        // In these cases, an attempt that the network has delayed could undo a newer write.
         if keyspace.last_writer || call.removes_what_it_reads() {
             core.coordinator.check_deadline(call.deadline_ms())?;
         }
@@ -160,7 +164,8 @@ impl Gate {
         )
     }
 
-    /// Waits for the end of the quarantine, for up to a second after the start.
+    /// Waits for the end of the quarantine, for up to a second after the start. In *quarantine*, a
+    /// node serves no requests until other members have checked that its disk is not outdated.
     ///
     /// # Errors
     /// [`Error::NotMember`] if it goes on.
@@ -254,7 +259,7 @@ impl Gate {
             keyspace.read_copies()
         };
         complete(options, of_keyspace, keyspace.strict);
-        // The node's own R and W follow N.
+        // Without a quorum the node's default holds, which follows N and so needs no check.
         match (options.quorum, is_write) {
             (None, _) => Ok(()),
             (_, true) => self.core.coordinator.check_write_quorum(view, options),
@@ -275,6 +280,7 @@ fn charge(call: &Call) -> Charge {
     let commands = outline.commands().max(1);
     match outline.is_pipeline() {
         _ if run.write.as_ref().is_some_and(|it| it.repeated) => Charge::Retry(commands),
+        // A validation only asks whether a key has changed since a read that was charged already.
         true if run.write.is_none() && outline.is_validation() => Charge::Validation,
         true => Charge::Divisible(commands),
         false => Charge::Whole(commands),
@@ -292,8 +298,9 @@ impl Admitted<'_> {
         self.call.key()
     }
 
-    /// Runs a read for a watch, whose page is complete. If the read is of one ordinary key, item or
-    /// element, also returns its visible state.
+    /// Runs a read for a watch. At its timeout it fails instead of returning a short page, which
+    /// would look like a change. If the read is of one ordinary key, item or element, also returns
+    /// its visible state.
     pub(super) async fn observe(self) -> Result<(Reply, Option<State>), Error> {
         let core = self.core;
         let filling = Filling {

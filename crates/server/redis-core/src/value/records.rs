@@ -68,7 +68,7 @@ pub(super) struct Records<const HEAD: usize, const ELEMENTS: usize> {
 }
 
 impl<const HEAD: usize, const ELEMENTS: usize> Records<HEAD, ELEMENTS> {
-    /// Passes a record. Returns `None` if it is cut off.
+    /// Takes a record off the front of `body`. Returns `None` if it is cut off.
     #[inline]
     pub(super) fn take<'a>(body: &mut &'a [u8]) -> Option<Record<'a>> {
         let head = body.split_off(..HEAD)?;

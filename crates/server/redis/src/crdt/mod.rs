@@ -3,8 +3,8 @@
 //!
 //! Elsewhere commands travel to a node as a *program*. Here each becomes requests for
 //! [elements](Elements), which follow each other. So each has its own outcome, and every layer can
-//! tell an addition, which it must not retry, from the writes that it may. Only a pipeline sends
-//! programs, and only to [read strings](reads_string).
+//! tell a write that it must not retry, such as that of `INCR`, from those that it may. Only a
+//! pipeline sends programs, and only to [read strings](reads_string).
 
 mod cursors;
 mod expiry;
@@ -94,7 +94,7 @@ impl Keyspace<'_> {
             kind: match spec.group {
                 Group::Sets => Kind::Set,
                 Group::Hashes => Kind::Map,
-                // A string is stored as the bytes of a counter.
+                // `INCR` and `SET` work on the same key, so a counter can also hold a string.
                 _ => Kind::Counter,
             },
             began: Instant::now(),
@@ -132,6 +132,7 @@ impl Keyspace<'_> {
     /// Refuses a write unless an operator has accepted what commands mean with siblings.
     async fn check_writable(&self) -> Result<(), Fault> {
         // A refusal rests on fresh keyspace info, since the setting may just have been made.
+        // `admit(0)` fetches it, and counts no command against the quota.
         if !self.recent_keyspace_info().await?.refuses_writes
             || !self.admit(0).await?.refuses_writes
         {
@@ -169,6 +170,7 @@ impl Keyspace<'_> {
             return Ok(false);
         }
 
+        // Fetch fresh keyspace info, since `non-atomic` may just have been set.
         let keyspace_info = self.admit(0).await?;
         if !keyspace_info.keeps_siblings || keyspace_info.is_non_atomic {
             return Ok(keyspace_info.keeps_siblings);
@@ -190,7 +192,7 @@ fn refusal(message: String) -> Fault {
 }
 
 impl CrdtCommand<'_> {
-    /// Runs one of [`COMMANDS`]. All its keys are equal.
+    /// Runs one of [`COMMANDS`]. If it has several keys, as `MGET` may, they all are `self.key`.
     async fn command(&mut self, command: &Command) -> Result<Bytes, Fault> {
         let name = command.spec().name;
         let arguments = &command.words()[2..];
@@ -269,8 +271,9 @@ impl CrdtCommand<'_> {
         Ok(response)
     }
 
-    /// Returns a new idempotency key. It comes from a reusable *slot*, which only linearizable keys
-    /// remember, so the slot is free again at once.
+    /// Returns a new idempotency key: the name of a *slot*, and a rising number. A linearizable key
+    /// remembers the last write of each slot, so there a slot stays taken until the outcome is
+    /// known. A key with siblings does not, so the slot is free again at once.
     fn idempotency_key(&self) -> Bytes {
         let slots = &self.keyspace.front.slots;
         let ticket = slots.take();

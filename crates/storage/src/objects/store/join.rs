@@ -3,6 +3,9 @@
 //! A *join* merges a *state*, the siblings of a key with their causal context, into the stored one.
 //! To *stage* it is to add it to a batch. The *position* is the id (*dot*) of this node's last
 //! write to the key. The *claim* of a batch says how much of a nearly full disk it may use.
+//!
+//! Without a valid position, the node's next write to the key begins a new *epoch*: a series of
+//! dots that it has never used.
 
 use std::sync::atomic::Ordering;
 
@@ -53,8 +56,9 @@ impl ObjectStore {
     /// Joins a state or delta of another replica. There are no limits for siblings and context,
     /// since replicas could not converge otherwise.
     ///
-    /// If it has a dot of this node that the node does not know, the key's position becomes void.
-    /// Nothing is written if the state does not change and `hints` adds nothing.
+    /// If it has a dot of this node that the node does not know, the node has lost writes. The
+    /// key's position then becomes void, so that no dot is issued twice. Nothing is written if the
+    /// state does not change and `hints` adds nothing to the batch.
     ///
     /// # Errors
     /// [`Error::MemoryFull`], [`Error::Closed`], [`Error::Poisoned`] or
@@ -187,10 +191,14 @@ impl ObjectStore {
         // lower ones, and so needs a new epoch.
         let position = position.filter(|_| own_totals.is_none_or(|own| own.are_in(&state)));
         let claim = Removal::claim(removal, &engine_key, &state);
+        // The copies of a range may have a loan of reserved disk space, so that a full node does
+        // not hold up a membership change.
         let claim = self.claim_with_loans(key.token(), claim);
+        // A join that adds entries to the engine is refused if the memory is full.
         self.admit(key, &engine_key, engine_entries, &state)?;
 
-        // Write the record if it has changed, or if a failed deletion may yet remove it.
+        // Write the record if it has changed. After a failed deletion, write it in any case: that
+        // deletion may be in the engine's log, and remove the record at the next start.
         let (staged, hash) = match previous {
             Some(hash) if !changed && !self.drops_in_doubt.load(Ordering::Acquire) => (None, hash),
             _ => {

@@ -332,6 +332,8 @@ impl ObjectStore {
             (stored.clone(), stored.slice(meta::SUM_BYTES..))
         };
         batch.put(&Family::OBJECTS, engine_key.clone(), stored);
+        // The copies of a range may have a loan of reserved disk space, so that a full node does
+        // not hold up a membership change.
         batch.set_claim(self.claim_with_loans(key.token(), claim));
 
         let _lock = self.stripes.lock(key.token());

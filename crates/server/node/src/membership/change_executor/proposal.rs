@@ -19,6 +19,7 @@ impl ChangeExecutor {
     /// Proposes the change that is due. Returns whether it tried to.
     pub(super) async fn propose(&mut self) -> Result<bool, Error> {
         let ledger = Ledger::of(&self.metadata.catalog);
+        // The proposal must leave out the joins and leaves that are cancelled or have to wait.
         self.judge.hold_requests(&ledger);
         if self.request_replacements() {
             // The next call of `advance` saves the removal requests before a change relies on them.
@@ -93,6 +94,9 @@ impl ChangeExecutor {
 
     /// Puts the open change of `proposed` to the vote, and opens the one that is chosen. Returns
     /// whether this vote has chosen it.
+    ///
+    /// `terms` is `None` for a change that is open already, because an earlier release has opened
+    /// it without a vote.
     pub(super) async fn vote(&self, proposed: &RingState, terms: Option<Terms>) -> bool {
         let catalog = &self.metadata.catalog;
         // A vote on a change that is open already brings no new ring state.
@@ -116,8 +120,10 @@ impl ChangeExecutor {
     /// Returns whether the others have gone on, so that a vote must end. They may be refusing its
     /// ballots, and the requests of this node, until it follows them.
     ///
-    /// A lost stage alone would show that too late: a node refuses as soon as it routes by
-    /// `Double`, but gossips that stage only when its older requests have ended.
+    /// There are two signs: gossip has a ring state that this node has not saved, or this node has
+    /// a *lost stage*, one that the others have passed without it. The second alone would come too
+    /// late: a node refuses as soon as it writes to both rings, but gossips that stage (`Double`)
+    /// only when its older requests have ended.
     fn is_overtaken(&self) -> bool {
         self.with_gossip(|gossip| {
             self.ring_state(gossip).is_none() || self.lost_stage(gossip).is_some()

@@ -52,7 +52,8 @@ impl Judge {
         }
     }
 
-    /// Tells the planner which requests to leave out.
+    /// Tells the planner which requests for a membership change to leave out: those that are
+    /// cancelled or have to wait.
     pub(crate) fn hold_requests(&self, ledger: &Ledger) {
         let base = &self.base;
         let gossip = base.cluster.gossip();

@@ -370,7 +370,7 @@ impl<'a> Page<'a> {
         self.count(key, bytes)
     }
 
-    /// Passes the next record, which the filter refuses, and breaks where the page ends.
+    /// Skips the next record, which the filter refuses, and breaks where the page ends.
     fn skip(&mut self, key: &ObjectKey, bytes: usize) -> ControlFlow<()> {
         self.check_until(key)?;
         self.skips.add(bytes);

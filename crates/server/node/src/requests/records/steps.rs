@@ -4,8 +4,9 @@
 //! plans its writes from what was found, and the writes then go out in batches.
 //!
 //! A record is either written anew (`overwrite`), or its stored state is *joined*: merged into the
-//! key (`join`). A *lifetime* says when a whole counter, set or map expires (`lifetimes`), and a
-//! *span* lists the elements that may stay (`span`).
+//! key (`join`). A *lifetime* says when a whole counter, set or map expires (`lifetimes`). An
+//! *element* is a counter, a member of a set or a field of a map. A record may carry a *span*: all
+//! elements that its key is to have in a range. The others in that range are removed (`span`).
 
 use dynamokv_api::Failure;
 use dynamokv_coordinator::{
@@ -64,7 +65,8 @@ impl Gate {
         let changes = self.plan_lifetimes(&mut steps, mode).await;
         self.plan(&mut steps, mode).await;
 
-        // A key usually gets its expiry before its elements, so that none is stored without it.
+        // A key gets its expiry before its elements, so that none is stored without it. The change
+        // comes last only if it would let the Redis string that they replace live on, or return.
         let (last, first) = changes.into_iter().partition(|change| change.comes_last);
         self.write_lifetimes(&mut steps, first).await;
         self.write_planned(&mut steps).await;
@@ -98,7 +100,8 @@ impl Gate {
             let key = &step.record.key;
             step.outcome = match present {
                 _ if step.outcome.is_err() => continue,
-                // Only the read shows whether the join of an element would count twice.
+                // A join can go ahead without the read, except that of an element: only the read
+                // shows whether it would count the additions to a counter twice.
                 Err(_) if mode.joins() && !crdt::is_element(key) => continue,
                 Err(error) => Err(error.into()),
                 Ok(present) if mode.joins() => self.plan_join(step, present.state),
@@ -155,7 +158,8 @@ impl Gate {
         &self,
         writes: Vec<(PutRequest, WriteOptions)>,
     ) -> Vec<Result<(), Error>> {
-        // Each step of a bulk write has a timeout of its own, and so has this wait.
+        // Wait while the disk takes no writes. Each part of a bulk write has a timeout of its own,
+        // so this wait gets the default one.
         if let Err(late) = self.core.admit_write(&mut Default::default()).await {
             return vec![Err(late); writes.len()];
         }

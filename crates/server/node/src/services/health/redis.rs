@@ -1,5 +1,11 @@
 //! A health check: reports the commands that the Redis ports of the cluster have refused, since
 //! many client libraries hide such errors. Each node gossips the refusals that it knows.
+//!
+//! A refusal is a keyspace and the name of a command. Three names stand for any command:
+//!
+//! - `FIRST_WRITE`: a write that could not create the keyspace of its Redis database.
+//! - `NEEDS_AGREEMENT`: a command that a keyspace with siblings does not serve.
+//! - `SIBLING_WRITE`: a write to a keyspace with siblings that lacks the setting `redis-siblings`.
 
 use std::collections::BTreeMap;
 
@@ -36,6 +42,7 @@ pub(super) fn check(health: &HealthChecks) {
             || command == FIRST_WRITE && keyspaces.is_created(keyspace.as_str());
         if !is_allowed_now {
             let name = keyspace.as_str();
+            // The advice differs for the keyspace of a database that no write has created yet.
             let reason = explain(command, name, first_use::is_due(keyspaces, &keyspace));
             let subject = match command {
                 NEEDS_AGREEMENT => format!("a command in {name}"),
