@@ -102,6 +102,7 @@ impl<T: Transport> Client<T> {
     ) -> Vec<Result<Done>> {
         let all = Vec::from_iter(operations.into_iter().map(|it| self.prepare(it)));
         for prepared in &all {
+            // An earlier write of the key, whose caller has dropped it, must not undo this one.
             self.shared.outlast_cancelled(prepared).await;
         }
 
@@ -126,7 +127,8 @@ impl<T: Transport> Client<T> {
         // One random number for all reads, so that they need few nodes.
         let random = self.shared.state.lock().random.u64(..);
         let mut replies = BTreeMap::new();
-        // Operations that are sent again, such as with a later deadline, share messages too.
+        // A node may refuse a write only because its deadline has passed. That write is due again
+        // with a later one, and goes into the messages of the next turn.
         loop {
             let messages = self.messages(jobs, random, Instant::now());
             if messages.is_empty() {
@@ -181,7 +183,8 @@ impl<T: Transport> Client<T> {
         self.outcome(key, completed).await
     }
 
-    /// Returns the result of an operation that its first attempt has answered.
+    /// Returns the result of an operation that its first attempt has answered. Its automatic
+    /// idempotency key (the *ticket*) is given back, for a later write to reuse.
     pub(crate) async fn done(&self, mut job: Job, received: Received) -> Result<Done> {
         let completed = self
             .shared
@@ -270,10 +273,12 @@ impl<T: Transport> Client<T> {
 
         let sent = Instant::now();
         let exchange = self.shared.exchange(node, &address, operations, timeout);
+        // If the caller drops the batch during the wait, this guard has the node's health checked.
         let mut awaited = self.shared.awaiting(Some((node, sent)));
+        // The message names this cluster, so that a node of another one refuses it.
         let answered = CLUSTER.scope(cluster, exchange).await;
         awaited.attempt = None;
-        // A probe then decides whether the slow node is avoided.
+        // A probe, a health check in the background, then decides whether the slow node is avoided.
         if sent.elapsed() >= SLOW {
             self.shared.suspect(node);
         }

@@ -6,6 +6,10 @@
 //!
 //! A node refuses an attempt of a write after its *deadline* (see `deadline`). To *settle* a write
 //! is to find out for good whether it was applied.
+//!
+//! A *removal* is a request that removes or replaces whatever the node finds when it begins, such
+//! as the delete of a range. A node is *quiet* if it owes an answer, and has sent nothing for a few
+//! of its usual round trips. To *suspect* a node is to have its health checked in the background.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +39,8 @@ use crate::{Error, Options, QuorumMode, Result, Topology, crdt, quiet, route};
 /// Time after a degraded read for which the cluster may be partitioned.
 const DEGRADED_LASTS: Duration = Duration::from_secs(60);
 
-/// Returns whether the last degraded read is recent.
+/// Returns whether the last degraded read is recent. Such a read has reached too few copies of its
+/// key, which is a sign of a network partition.
 pub(crate) fn may_be_partitioned(degraded_at: Option<Instant>, now: Instant) -> bool {
     degraded_at.is_some_and(|at| now < at + DEGRADED_LASTS)
 }
@@ -56,7 +61,8 @@ pub(crate) struct Started {
     /// The time since the first attempt.
     age: Age,
     kind: Kind,
-    /// A write that has succeeded is never sent again, even if the read before it was degraded.
+    /// Whether it is a strict read, which counts a degraded answer as a failure. Never set for a
+    /// write: one that has succeeded is not sent again, even if the read before it was degraded.
     is_strict_read: bool,
     /// The kind of its round trip, if it may leave a [quiet](crate::quiet) node.
     pub(crate) wait: Option<Wait>,
@@ -109,11 +115,13 @@ impl<T: Transport> Shared<T> {
     ) -> Result<Completed> {
         let _counted = self.sharing.begin();
         let mut started = self.begin(&mut prepared, options, Instant::now());
-        // A caller that leaves must not hold up the others.
+        // If this caller drops its write, other callers of the gateway must not wait for that.
         started.open = None;
 
-        // The retry of a caller without deadlines, such as the Redis port, waits for its earlier
-        // attempts here. With a short timeout, that caller would then never get an answer.
+        // The new `Deadlines` forget that the request is a retry, so it does not wait here until
+        // the caller's earlier attempts can no longer begin. A caller with a deadline waits for
+        // those itself. One without, such as the Redis port, relies on the wait here, but with a
+        // short timeout it would then never get an answer.
         let is_short = |timeout: Duration| timeout / 2 < self.config.attempt_timeout;
         if deadline_ms.is_some() || options.timeout.is_some_and(is_short) {
             started.deadlines = Deadlines::within(deadline_ms);
@@ -149,7 +157,9 @@ impl<T: Transport> Shared<T> {
 
         let mut state = self.state.lock();
         state.retries.earn();
-        // This client may reach both sides of a partition. Its reads then go where its writes do.
+        // In a network partition this client may reach both sides, so its reads go to the node that
+        // gets its writes. So does a read of several elements of a set or map: only that node shows
+        // a write of several as a whole.
         let follows_writes = may_be_partitioned(state.degraded_at, now)
             || matches!(&prepared.request, Request::Crdt(read) if crdt::reads_several(read));
         let mut hedge_after = None;
@@ -212,8 +222,8 @@ impl<T: Transport> Shared<T> {
         mut prepared: Prepared,
     ) -> Result<Completed> {
         let mut result = self.attempt_all(&mut started, &prepared).await;
-        // The caller may remove again, and then write. No attempt of this call may begin after
-        // that.
+        // After the error the caller may repeat the removal, and then write the key. A late attempt
+        // of this call would remove that write, so wait until none can begin.
         if result.is_err() && prepared.request.is_removal() {
             started.deadlines.outlast_unknown().await;
         }
@@ -299,7 +309,8 @@ impl<T: Transport> Shared<T> {
             };
             awaited.take_if(|(awaited, _)| *awaited == node);
             match result {
-                // The message of a range has no mode. The next node may reach more replicas.
+                // A range request cannot tell the node that it is strict, so the client rejects a
+                // degraded answer itself. The next node may reach more replicas.
                 Ok(received) if received.marks.degraded && started.is_strict_read => {
                     let failure = too_few_replicas("and the range is strict");
                     self.failed(started, node, AttemptError::said(failure, None));
@@ -332,6 +343,7 @@ impl<T: Transport> Shared<T> {
             write.sent(now + timeout);
         }
 
+        // The trial delete of `keeps_siblings` is retried as a read, but needs a deadline too.
         let is_write = prepared.kind != Kind::Read || matches!(request, Request::Delete(_));
         Stamped {
             request,
@@ -346,15 +358,17 @@ impl<T: Transport> Shared<T> {
         prepared: &Prepared,
         mut received: Received,
     ) -> Completed {
+        // A linearizable key without a value gets the context that stands for the version 0.
         prepared.mark_absence(&mut received.reply);
         if received.marks.degraded {
             self.state.lock().degraded_at = Some(Instant::now());
         }
 
+        // In these two cases no idempotency key makes a late attempt harmless.
         if (received.marks.last_writer || prepared.request.is_removal())
             && let Some(until) = started.deadlines.outlast_unknown().await
         {
-            // A gateway passes the clock on, and that of the reply has aged.
+            // A gateway passes this clock on to its caller, so it must include the wait.
             received.marks.clock_ms = received.marks.clock_ms.map(|_| self.clock.at(until));
         }
 
@@ -365,8 +379,8 @@ impl<T: Transport> Shared<T> {
         }
     }
 
-    /// Makes an attempt due again if it only needs a later deadline or the service `Kv`, and
-    /// otherwise records its failure.
+    /// Makes an attempt due again if it only needs a later deadline, and otherwise records its
+    /// failure.
     pub(crate) fn resend_or_fail(
         self: &Arc<Self>,
         started: &mut Started,
@@ -395,6 +409,8 @@ impl<T: Transport> Shared<T> {
         self.failed(started, node, failed);
     }
 
+    /// Returns what the request does next. It fails if the client has changed to another cluster
+    /// since the request began.
     pub(crate) fn step(&self, started: &mut Started, now: Instant) -> Step {
         if started.cluster != self.cluster_id() {
             let error = left_behind(started.operation.is_uncertain());

@@ -38,7 +38,7 @@ pub struct Client<T = DefaultTransport> {
     pub(crate) keeps_ttl: bool,
     /// Whether an update may go on if its first read fails.
     pub(crate) allows_unread: bool,
-    /// The age of the first attempt, in a handle whose writes are retries.
+    /// The time since the first attempt, in a handle whose writes are retries.
     pub(crate) retries: Option<Age>,
     pub(crate) resolver: Arc<dyn Resolver>,
 }
@@ -258,6 +258,7 @@ impl<T: Transport> Client<T> {
     /// As for [`get`](Self::get).
     pub async fn seen(&self, key: impl Into<Bytes>) -> Result<Seen> {
         let key = key.into();
+        // Wait for dropped writes of the key that may still arrive, so that the read sees them.
         self.shared.cancelled.outlast(self.token(&key)).await;
 
         let mut seen = Seen::default();
@@ -333,12 +334,15 @@ impl<T: Transport> Client<T> {
                 written.after_read(seen.degraded)
             }
             Ok(seen) if seen.degraded => self.delete_unseen(key, &seen).await?,
-            // The first attempt could still delete a later value. The retry outlasts its deadline.
+            // No value was found, in this arm and the next two. This is a retry, and its first
+            // attempt may still arrive and delete a later value. So the delete is sent anyway: it
+            // returns only when the deadline of that attempt has passed.
             Ok(seen) if seen.last_writer && self.retries.is_some() => {
                 self.delete_with(key, &seen.context).await?
             }
-            // The node looks for items. It also learns a named idempotency key, without which a
-            // second delivery would delete a later value.
+            // A first attempt is sent anyway, so that the node can report a key that has items
+            // instead of a value. The node also learns the caller's own idempotency key, without
+            // which a second delivery would delete a later value.
             Ok(seen)
                 if self.retries.is_none() && (!seen.is_linearizable || self.names_its_writes()) =>
             {

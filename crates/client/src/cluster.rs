@@ -73,7 +73,8 @@ impl<T: Transport> Shared<T> {
         self.topology.lock().cluster_id()
     }
 
-    /// Returns the cluster in which a write began that is retried at this `age`.
+    /// Returns the cluster in which a retried write began, `age` ago. That is the former one if the
+    /// client has changed clusters since.
     pub(crate) fn cluster_of_retry(&self, age: Duration) -> u64 {
         let change = self.state.lock().cluster_change;
         let later = change.filter(|change| change.at.elapsed() < age);

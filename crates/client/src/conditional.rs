@@ -101,8 +101,9 @@ impl Prepared {
         }
     }
 
-    /// Lets the context of a linearizable key without a value stand for the version 0. Nodes of
-    /// earlier releases name the version of its delete there, which no condition matches.
+    /// Replaces the context in a reply for a linearizable key without a value, so that a write with
+    /// it requires the version 0. Nodes of earlier releases put the version of the key's delete
+    /// into that context, and a write that requires it would always be refused.
     pub(crate) fn mark_absence(&self, reply: &mut Reply) {
         match (&self.request, reply) {
             (Request::Get(get), Reply::Get(found)) if found.version == Some(0) => {
@@ -126,8 +127,8 @@ impl Prepared {
         }
     }
 
-    /// Returns whether only a key with one value accepts the request, so that any node may get a
-    /// retry.
+    /// Returns whether a keyspace with siblings would refuse the request, as it does a condition or
+    /// an increment. Its retry may then go to any node, not only to that of the first attempt.
     pub(crate) fn is_linearizable(&self) -> bool {
         match &self.request {
             Request::Put(put) => put.needs_one_value(),

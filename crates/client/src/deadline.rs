@@ -53,9 +53,11 @@ fn least_ms(time: Duration) -> u64 {
 pub(crate) struct Deadlines {
     /// The deadline of a gateway's caller, which no attempt exceeds.
     caller_ms: Option<u64>,
-    /// The clock of the node that has just refused an attempt. Other nodes may be behind it.
+    /// The clock of the node that has just refused an attempt as too late. The next deadline counts
+    /// from it, since the estimate may come from nodes whose clocks are behind.
     refusal_ms: Option<u64>,
-    /// Whether the application has sent attempts whose deadlines are not counted yet.
+    /// Whether an earlier call has sent this write too. The deadline of the next attempt then
+    /// stands in for the unknown deadlines of that call.
     follows_a_call: bool,
     /// When the deadline of the latest attempt has passed.
     latest: Option<Instant>,
@@ -90,8 +92,9 @@ impl Deadlines {
             Some(clock_ms) => clock_ms.saturating_add(least_ms(timeout)),
             None => clock.at(end),
         };
-        // One millisecond less, since clocks are read in whole ones. Without a reading it is 1,
-        // which the node refuses with its clock: most writes would ignore the deadline 0.
+        // One millisecond less, since clocks are read in whole ones. Before the first reading of
+        // the cluster's clock the deadline is 1. The node refuses that and sends its clock, whereas
+        // it would ignore the deadline 0 for most writes.
         let own_ms = end_ms.saturating_sub(1).max(1);
         own_ms.min(self.caller_ms.unwrap_or(u64::MAX))
     }

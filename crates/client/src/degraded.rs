@@ -58,7 +58,8 @@ impl<T: Transport> Client<T> {
         self.options.mode == QuorumMode::Sloppy && !self.keeps_ttl
     }
 
-    /// Returns a handle for a read whose write must follow even if it fails.
+    /// Returns a handle for the read before a write. It has half of the timeout, so that time is
+    /// left for the write if the read fails.
     pub(crate) fn with_half_timeout(&self) -> Self {
         let timeout = self.options.timeout.unwrap_or(self.shared.config.timeout);
         let mut client = self.clone();
@@ -90,8 +91,11 @@ impl<T: Transport> Client<T> {
     }
 
     /// Returns whether a node confirms that the keyspace keeps siblings, which a failed read does
-    /// not tell. Only such a keyspace demands a context for a delete. A linearizable one refuses
-    /// the W of this delete, and a last-writer one its deadline.
+    /// not tell.
+    ///
+    /// It sends a trial delete without a context, and looks at the reason of the refusal. Only a
+    /// keyspace with siblings demands a context. A linearizable one refuses W = 1, and a
+    /// last-writer-wins one refuses the deadline.
     pub(crate) async fn keeps_siblings(&self) -> bool {
         let options = Options {
             w: Some(1),
@@ -102,7 +106,8 @@ impl<T: Transport> Client<T> {
         client.retries = None;
 
         let mut delete = client.prepare_delete(UNUSED_KEY.into(), &Context::new());
-        // A silent node must not turn the answer of the next one into an unknown outcome.
+        // The delete is retried as a read. As a write, one attempt without an answer would make its
+        // outcome unknown, and hide the refusal of the next node.
         delete.kind = Kind::Read;
 
         // The deadline 0 has always passed, so a last-writer-wins keyspace deletes nothing.

@@ -209,7 +209,8 @@ impl<T: Transport> Client<T> {
                 }),
             };
 
-            // The message has no field that marks a retry.
+            // `begin` cannot see that this is a retry, since the message has no field for that. A
+            // retry must wait until the attempts of the earlier call can no longer begin.
             let mut started = self
                 .shared
                 .begin(&mut prepared, &self.options, Instant::now());

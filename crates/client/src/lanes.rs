@@ -159,13 +159,15 @@ async fn run<T: Transport>(
                     complete(&mut waiting, response);
                 }
                 Some(Err(failed)) => break failed,
-                // A node that stops ends the stream after it has answered all that it has read.
+                // A node that stops ends the stream after it has answered all that it has read. So
+                // the operations without an answer had no effect, and count as not sent.
                 None => break AttemptError::new(Cause::NotSent, "the node has ended the stream"),
             },
             message = collect(&mut jobs, &mut first, messages.as_ref(), &mut waiting, &mut next_id),
                 if messages.is_some() =>
             {
-                // The node ends its side after the last response.
+                // No more operations will come, so this side of the stream is closed. The node ends
+                // its side after the last response.
                 if !message {
                     messages = None;
                 }

@@ -113,8 +113,9 @@ impl LoneStream {
         timeout: Duration,
     ) -> Option<Result<pb::Replies, AttemptError>> {
         let mut stream = slot.lock().take()?;
-        // A write on a stream that broke while it was idle would have an unknown outcome. An old one
-        // is left over from a runtime that stood still, and so has not noticed anything.
+        // A write on a stream that broke while it was idle would have an unknown outcome, so a
+        // stream with any pending event is dropped. One beyond its lifetime is still here only if
+        // the runtime stood still, and then a break would not have been noticed either.
         if stream.opened.elapsed() >= LIFETIME
             || stream.cluster != cluster::current()
             || stream.responses.message().now_or_never().is_some()
@@ -128,7 +129,8 @@ impl LoneStream {
         stream.progress.record();
         let response = stream.responses.message();
         let response = match stream.progress.unless_silent(timeout, response).await {
-            // A node that stops ends the stream after it has answered all that it has read.
+            // A node that stops ends the stream after it has answered all that it has read. So if
+            // it ends without an answer, the request was not read, and the caller may send it anew.
             Some(Ok(response)) => response?,
             Some(Err(status)) => return Some(Err(failed(&status))),
             None => return Some(Err(AttemptError::silent(timeout))),
@@ -140,8 +142,8 @@ impl LoneStream {
 
 /// Calls to one node within [`LIFETIME`] that open a stream.
 const CALLS_MIN: u32 = 16;
-/// Time after which a stream is closed, however busy it is. A node counts it as a request and
-/// identifies its caller only once.
+/// Time after which a stream is closed, however busy it is. A node counts an open stream as a
+/// request in progress, and checks the identity of its caller only when it is opened.
 const LIFETIME: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

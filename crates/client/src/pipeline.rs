@@ -54,6 +54,7 @@ impl<T: Transport> Pipeline<T> {
         operation: Operation,
     ) -> impl Future<Output = Result<Done>> + Send + 'static + use<T> {
         let prepared = self.client.prepare(operation);
+        // An earlier write of the key, whose caller has dropped it, must not undo this one.
         self.client.shared.outlast_cancelled(&prepared).await;
 
         // The semaphore is never closed.
@@ -62,8 +63,9 @@ impl<T: Transport> Pipeline<T> {
         let mut job = self.client.job(prepared, now);
         let sent = self.send(&mut job, now);
 
-        // The first operations of a stream may have to be sent again, with a later deadline.
-        // A caller that awaits them one by one would wait for a round trip each.
+        // Before the first reply the client may not know the clock of the cluster, so the node may
+        // refuse the deadline of a write, which is then sent again. A task does that at once.
+        // Otherwise a caller that awaits the results one by one would wait a round trip for each.
         let pipeline = self.clone();
         if sent.as_ref().is_some_and(|(_, response)| response.is_early) {
             return Either::Left(spawned(pipeline.finish(job, sent, None), permit));

@@ -18,7 +18,7 @@ use crate::{
     Client, Context, Details, Error, Idempotency, NewValue, Result, Transport, Versions, Written,
 };
 
-/// A request with the token of its key, and how it may be retried.
+/// A request with the token (the hash) of its key, and how it may be retried.
 #[derive(Debug, Clone)]
 pub(crate) struct Prepared {
     pub(crate) token: Token,
@@ -155,8 +155,8 @@ pub(crate) fn versions(completed: Completed) -> Result<Versions> {
     };
     let read = Values::from(reply);
 
-    // Through the service `Kv`, only the answers tell of a degraded read. The kind of the keyspace
-    // is unknown then, so the one with the stricter rules is assumed.
+    // If the marks do not tell of a degraded read, the answers of the replicas still may. The kind
+    // of the keyspace is unknown then, so last-writer-wins is assumed, whose rules are stricter.
     let is_unmarked = !completed.marks.degraded && read.answers.iter().any(Answer::degrades);
 
     Ok(Versions {

@@ -128,7 +128,8 @@ impl<T: Transport> Shared<T> {
         let answer = match tokio::time::timeout(timeout / 2, &mut asked).await {
             Ok(answer) => answer,
             Err(_) => {
-                // Attempts that began before this probe end soon, and choose their next node.
+                // The node is avoided before the probe has ended: attempts that began earlier will
+                // time out soon, and should not choose this node for their retry.
                 self.avoid(node);
                 asked.await
             }

@@ -13,9 +13,12 @@ use crate::shared::Shared;
 use crate::transport::Transport;
 use crate::wire::Request;
 
-/// Returns the kind of round trip of a request that may leave a quiet node; `None` for any other.
-/// Additions, and lists of Redis commands that write (*programs*), stay until the node's circuit
-/// breaker opens: with siblings they are exact only at one node.
+/// Returns the kind of round trip by which a request judges the silence of its node. Returns `None`
+/// if the request is not sent past a quiet node.
+///
+/// Additions to a counter, and lists of Redis commands that write (*programs*), keep their usual
+/// node until its circuit breaker opens. In a keyspace with siblings, their results are exact only
+/// while one node runs them all.
 pub(crate) fn wait_of(request: &Request) -> Option<Wait> {
     match request {
         Request::Get(_) => Some(Wait::Read),
@@ -27,7 +30,8 @@ pub(crate) fn wait_of(request: &Request) -> Option<Wait> {
 }
 
 /// Returns whether `other` may take the place of a quiet node. It must be a replica, and must not
-/// lead out of the client's zone, whose `local` reads would miss the write.
+/// lead out of the client's zone, since reads with the quorum `local` ask that zone, and would miss
+/// the write.
 pub(crate) fn may_replace(
     topology: &Topology,
     token: Token,
@@ -54,7 +58,8 @@ impl<T: Transport> Shared<T> {
         let silences = &self.silences;
         let next = silences.check(node, wait, sent.into_std(), now.into_std());
         if next.is_none() {
-            // The attempt may be dropped, and only an answer brings requests back to the node.
+            // New requests now pass the node over, and this attempt may be dropped. So a probe, a
+            // health check in the background, asks it: its answer brings the requests back.
             self.suspect(node);
         }
         next.map(Instant::from_std)

@@ -32,8 +32,11 @@ pub(crate) struct Choice {
 }
 
 /// Chooses the cluster behind the seeds. If they belong to different clusters, that of most seeds
-/// wins, and then that with the most nodes. A cluster that most seeds do not name is passed over if
-/// only one of them is its member, as is a founder that has lost its disk.
+/// wins, and then that with the most nodes.
+///
+/// A cluster that at most half of the seeds name is passed over if only one seed is its member.
+/// That seed may be a node that has lost its disk, and has then created a new cluster.
+///
 /// Retries until `config.timeout` has passed, since clients may start before the cluster does.
 pub(crate) async fn fetch_first<T: Transport>(
     transport: &T,
@@ -75,7 +78,7 @@ pub(crate) async fn fetch_first<T: Transport>(
         if let Some(choice) = choose(found, seeds) {
             return Ok(choice);
         }
-        // No later attempt would have another identity.
+        // All seeds have refused the caller's identity, which a retry would not change.
         if denied == seeds.len()
             && let Some((seed, reason)) = reasons.pop()
         {
@@ -174,7 +177,8 @@ pub(crate) async fn refresh_periodically<T: Transport>(
             Refreshed::Answered | Refreshed::Silence => None,
         };
         drop(client);
-        // While nodes have different topologies, each response reports a change.
+        // While nodes have different topologies, each response reports a change. Without a pause
+        // the refreshes would follow each other at once.
         tokio::time::sleep(REFRESH_PAUSE).await;
     }
 }
@@ -238,7 +242,9 @@ impl<T: Transport> Shared<T> {
         self.note_cluster_change(known.cluster_id(), id);
     }
 
-    /// Changes to the cluster that replaces the known one, once that has lasted. Returns it until then.
+    /// Changes to the cluster that replaces the known one, once it has answered in its place for
+    /// `SUCCESSOR_WAIT`. Until then it returns that successor, which the next call gets as
+    /// `before`.
     async fn follow_successor(&self, before: Option<Successor>) -> Option<Successor> {
         let known = self.topology();
         let named = self.find_successor(&known).await?;
@@ -251,7 +257,8 @@ impl<T: Transport> Shared<T> {
             });
 
         if successor.since.elapsed() < SUCCESSOR_WAIT {
-            // A new connection may lead to another server behind the same address.
+            // Close all connections and refresh again: a new connection may lead to another server
+            // behind the same address.
             self.transport.keep_only(&[]);
             self.stale.notify_one();
             return Some(successor);
@@ -261,8 +268,9 @@ impl<T: Transport> Shared<T> {
         None
     }
 
-    /// Returns the topology of a cluster that replaces the known one, if no member answers for that.
-    /// Any other cluster may be empty, and waiting for its restore.
+    /// Returns the topology of a cluster that replaces the known one, if no member answers for
+    /// that. A cluster that does not name the known one as its predecessor is not followed: it may
+    /// be empty, and waiting for its restore.
     async fn find_successor(&self, known: &Topology) -> Option<Topology> {
         let members = known.nodes().iter().map(|node| &node.address);
         let members =

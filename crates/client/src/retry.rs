@@ -187,8 +187,8 @@ impl RetryState {
         sent
     }
 
-    /// Makes an attempt due again at once, which `node` has refused only for its deadline or its
-    /// service. That counts as no retry. Returns `false` if it has happened too often.
+    /// Makes an attempt due again at once, which `node` has refused only for its deadline. That
+    /// counts as no retry. Returns `false` if it has happened too often.
     pub(crate) fn resend(&mut self, node: NodeId, now: Instant) -> bool {
         if self.resends == RESENDS_MAX {
             return false;
@@ -221,8 +221,8 @@ impl RetryState {
         self.finished = true;
     }
 
-    /// Gives each attempt three quarters of the time left, for a request that works for as long as
-    /// it may.
+    /// Gives each attempt three quarters of the time left, for a request that gains nothing if an
+    /// attempt is ended early.
     pub(crate) fn prolong_attempts(&mut self) {
         self.sending = Method::TIMEOUT_MAX;
     }
@@ -232,8 +232,9 @@ impl RetryState {
         self.is_retry = true;
     }
 
-    /// Retries a write with an unknown outcome at another node, if its key remembers the attempts
-    /// itself or its node is avoided.
+    /// Lets a write with an unknown outcome be retried at another node, not at the one that has
+    /// reported it. This is for a linearizable key, which recognizes a retry at any node, and for a
+    /// node that the client avoids.
     pub(crate) fn retry_anywhere(&mut self) {
         self.stays = false;
     }
@@ -252,8 +253,8 @@ impl RetryState {
     }
 
     /// Records a failed attempt. Another one takes a token from `retries`, unless this one never
-    /// reached a node. A request also moves to another node once without a token: a node that
-    /// fails takes more requests with it than any budget holds.
+    /// reached a node. A request also moves to another node once without a token: when a node
+    /// fails, more requests fail at once than any budget could pay for.
     pub(crate) fn failed(
         &mut self,
         node: NodeId,
@@ -276,7 +277,8 @@ impl RetryState {
             self.last = Some(failed);
         }
         let next = match after(self.kind, cause) {
-            // A node that is cut off from the others reports the same each time.
+            // The same node gets only one retry: if it is cut off from the others, it reports an
+            // unknown outcome each time.
             Next::SameLater if !std::mem::take(&mut self.stays) => Next::ElsewhereLater,
             Next::SameLater if retries.is_empty() => Next::ElsewhereLater,
             next => next,

@@ -23,8 +23,8 @@ use crate::transport::Transport;
 use crate::wire::{Completed, Reply, Request};
 use crate::{Client, Options, crdt, whole_key};
 
-/// Least number of reads that `try_together` batches. Fewer go over the shared streams, on which
-/// each can leave a quiet node at once.
+/// Least number of reads that `try_together` batches. Fewer are sent as single calls, each of which
+/// can turn to another node as soon as its own falls silent.
 const TOGETHER_MIN: usize = 9;
 
 /// Each request goes to a replica of its key, in the name of its caller, and is retried elsewhere
@@ -42,7 +42,8 @@ impl<T: Transport> Store for Client<T> {
     ) -> Outcomes<'a> {
         concurrently(requests, |mut request| async move {
             caller.authorize(&request)?;
-            // The client's own wait is bounded by it too, so it cannot leave the check to a node.
+            // The timeout is checked here and not only by a node, since it also bounds the wait of
+            // this client.
             request.timeout = request.method().timeout(request.timeout)?;
 
             // Boxed, so that a waiting watch does not keep the memory that other requests need.
@@ -96,7 +97,8 @@ impl<T: Transport> Client<T> {
         outcomes
     }
 
-    /// Returns `None` unless all requests can be read together.
+    /// Returns `None` unless all requests can be read together. They cannot while replies are
+    /// large, or after a recent degraded read, which suggests a network partition.
     fn read_jobs(
         &self,
         caller: &dyn Caller,

@@ -74,12 +74,14 @@ impl<T: Transport> Client<T> {
         let prepared = client.prepare_valueless(key.into(), |put| put.settling_if(true));
         match self.shared.call(prepared, &self.options).await {
             Ok(completed) => written(completed).map(Some),
+            // The key has refused the write for good, so no attempt of it is applied.
             Err(error) if error.is_final() => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Returns the error of a write that was not sent, because of its read. A retry stays unknown.
+    /// Returns the error of a write that was not sent, because the read before it has failed. If
+    /// the write is a retry, its outcome stays unknown: the first attempt may have been applied.
     pub(crate) fn unsent(&self, of_read: Error) -> Error {
         match (of_read, self.retried_write()) {
             (
@@ -104,7 +106,8 @@ impl<T: Transport> Client<T> {
         };
         let settled = self.settle(key, write.idempotency_key, write.age.now());
         match settled.await {
-            // Where siblings are kept, that attempt deletes only what its context covers.
+            // A keyspace with siblings cannot settle a write, and need not: there the first attempt
+            // deletes only what its context covers.
             Err(Error::Invalid(details)) if details.reason == crate::Reason::KeyspaceKind => {
                 Ok(None)
             }

@@ -128,6 +128,7 @@ impl<T: Transport> Client<T> {
         let mut pauses = Pauses::new(&self.shared.config, seed);
         let rounds_max = self.shared.config.update_rounds_max;
 
+        // Wait for dropped writes of the key that may still arrive, so that the read sees them.
         self.shared.cancelled.outlast(self.token(&key)).await;
 
         let mut known = Known {
@@ -185,6 +186,8 @@ impl<T: Transport> Client<T> {
             return self.read_for_update(key, known).await.map(Some);
         }
 
+        // Half of the timeout leaves time for the write. That goes on without a read only where
+        // siblings are kept, since there it replaces no value that it has not seen.
         match self.with_half_timeout().read_for_update(key, known).await {
             Err(Error::NotApplied(_)) if self.keeps_siblings().await => Ok(None),
             read => read.map(Some),

@@ -128,7 +128,7 @@ impl Request {
         }
     }
 
-    /// Returns a call without an operation for a ping.
+    /// Converts the request to a call. That of a ping has no operation.
     pub(crate) fn into_call(self) -> pb::Call {
         pb::Call::from(match self {
             Self::Get(get) => Operation::Get(get),

@@ -71,7 +71,8 @@ impl<T: Transport> Handle<T> {
         }
     }
 
-    /// Changes any number of elements, and adds up the counts of the requests.
+    /// Changes any number of elements, and adds up the counts of the requests. `changed` has the
+    /// number of names in the requests that have succeeded, for the error of a later one.
     pub(super) async fn change(
         &self,
         names: BTreeSet<Bytes>,
@@ -238,7 +239,7 @@ fn page_of(listed: Elements) -> ElementPage {
     }
 }
 
-/// Gives a field the number that its bytes spell, since an addition counts on from that.
+/// Gives a field the number that its bytes spell, since `Map::add` would add to that number.
 fn with_number(mut field: Element) -> Element {
     let spelled = |bytes: &[u8]| {
         let number: i64 = str::from_utf8(bytes).ok()?.parse().ok()?;

@@ -156,6 +156,7 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
             Ok(Change::Put(as_json(encoded.clone())))
         };
         let key = key.into();
+        // With `false`, the new value does not take over the TTL of those that it replaces.
         match client.run_update(key.clone(), false, replace).await {
             // Where the last writer wins, an update fails after a degraded read. This value does
             // not depend on what was read, so it is written anyway.
@@ -217,6 +218,7 @@ impl<V: Serialize + DeserializeOwned, T: Transport> Json<V, T> {
             Ok(Change::Put(as_json(whole)))
         };
 
+        // The key keeps its expiry if the handle says nothing of the TTL.
         let inherits_ttl = self.client.leaves_ttl_open();
         self.client
             .run_update(key.into(), inherits_ttl, decide)

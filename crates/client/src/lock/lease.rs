@@ -92,7 +92,8 @@ impl<T: Transport> Lease<T> {
     async fn take(&mut self, timeout: Duration) -> Result<Option<u64>> {
         self.persist(Step::Hold, timeout).await?;
         let taken = self.grant.map(|grant| grant.version);
-        // After a slow write the key usually has most of its ttl left, but only a renewal proves it.
+        // The validity counts from the first attempt, so a slow write may have used it up. The key
+        // then usually has most of its TTL left, but only a renewal proves that.
         if taken.is_none() || Instant::now() < self.valid_until() {
             return Ok(taken);
         }
@@ -164,7 +165,7 @@ impl<T: Transport> Lease<T> {
     }
 
     /// Makes one attempt to take or renew the lock. Afterwards `grant` is `None` if that was
-    /// refused.
+    /// refused. An error is *final* if the key has refused all attempts of the write.
     async fn hold(&mut self) -> Result<()> {
         if self.settle().await? {
             return Ok(());

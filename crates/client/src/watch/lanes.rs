@@ -182,6 +182,7 @@ impl<T: Transport> Lane<T> {
             ));
         }
         if !self.waiting.is_empty() {
+            // This starts a probe, whose result a later check finds.
             client.suspect(self.node);
             return Ok(());
         }

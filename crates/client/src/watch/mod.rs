@@ -69,7 +69,8 @@ impl<T: Transport> Client<T> {
     }
 
     /// Waits until the result of a read differs from what the token names, or for the
-    /// [turn](api::Watch::in_turn) to take its key.
+    /// [turn](api::Watch::in_turn) to take its key. With `in_turn`, which locks use, a node tells
+    /// its waiters one at a time that the key is free.
     pub(crate) async fn wait_for_change(
         &self,
         mut read: Request,

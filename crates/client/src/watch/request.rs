@@ -49,7 +49,8 @@ impl<T: Transport> Shared<T> {
         {
             tried.push(node.id);
             message.wait_ms = Some(millis(wait_end.saturating_duration_since(Instant::now())));
-            // Without a token the node answers at once.
+            // Without a token the node answers at once, so only then is a wait a sign of trouble.
+            // If the caller drops the watch during it, the guard has the node's health checked.
             let due = message.token.is_empty().then(|| (node.id, Instant::now()));
             let mut awaited = self.awaiting(due);
             let reply = timeout_at(deadline, self.wait_at(&node, message.clone())).await;
@@ -60,10 +61,12 @@ impl<T: Transport> Shared<T> {
                 Ok(watched) => return Ok(watched),
                 Err(failed) => failed,
             };
-            // The stream may have ended for a reason of its own, so a probe judges the node.
+            // The stream may have ended although its node is healthy. With a timeout of zero the
+            // node is not avoided at once, and a health check decides.
             self.note_failure(node.id, failed.cause, Duration::ZERO);
 
-            // The order of the nodes is always the same, so these refusals must not hide the rest.
+            // A node at its limit of watches costs no attempt. Nodes are always tried in the same
+            // order, so the later ones would otherwise never be reached.
             if failed.failure.reason != Reason::TooManyWatches {
                 attempts_left -= 1;
             }
@@ -86,7 +89,9 @@ impl<T: Transport> Shared<T> {
         ))
     }
 
-    /// The watches of a key prefer one owner, where they share a subscription and renew it cheaply.
+    /// Returns the next node to try. The watches of a key all prefer the same replica, where they
+    /// share one subscription to its changes. A node that has stopped answering gets only a first
+    /// attempt.
     fn next_node(&self, token: Token, tried: &[NodeId]) -> Option<Node> {
         let topology = self.topology();
         let state = self.state.lock();
@@ -144,7 +149,8 @@ fn decode(reply: pb::Reply, mode: QuorumMode) -> Result<Watched, AttemptError> {
     let said = |failure: Failure| AttemptError::said(failure, None);
     let watched = Watched::try_from(reply).map_err(said)?;
 
-    // The message of a range has no mode.
+    // A range request cannot tell the node that it is strict, so the client rejects a degraded page
+    // itself.
     match &watched.changed {
         Some(Response::Items(page)) if page.degraded && mode == QuorumMode::Strict => {
             Err(said(too_few_replicas("and the range is strict")))

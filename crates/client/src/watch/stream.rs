@@ -157,7 +157,8 @@ impl<T: Transport, S> Follower<T, S> {
 
         while error.is_transient() {
             tracing::debug!(%error, "watch interrupted");
-            // A node at its limit of waiters may answer each request that does not wait.
+            // A node at its limit of waiters may answer each request that does not wait, and refuse
+            // the next one that does. The longer pause keeps that from becoming a busy loop.
             let is_overloaded = matches!(error, Error::Overloaded(_));
             let least = if is_overloaded {
                 OVERLOAD_PAUSE
