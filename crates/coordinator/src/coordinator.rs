@@ -45,7 +45,7 @@ pub(crate) struct Shared<M, T, H> {
     pub(crate) general: replication::Coordinator<Objects<H>, M, ObjectTransport<T>>,
     pub(crate) membership: Arc<M>,
     pub(crate) replica: Arc<Replica<M, H>>,
-    /// The hybrid time of the last write.
+    /// The timestamp of the last write: the wall clock, with a counter that keeps it rising.
     pub(crate) last_time: AtomicU64,
     /// Number of idempotency keys that this node has given to forwarded writes.
     pub(crate) keys_issued: AtomicU64,
@@ -207,8 +207,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 
     /// Joins stored states into the replicas of their keys, as one batch. No dot is issued, so each
-    /// dot must name the value that it always has. Returns the results as they come, each with the
-    /// index of its state.
+    /// dot in a state must still have the value of its original write. Returns the results as they
+    /// come, each with the index of its state.
     pub fn join_all(
         &self,
         states: impl ExactSizeIterator<Item = (ObjectKey, Delta, Options)>,

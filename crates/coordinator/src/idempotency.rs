@@ -82,7 +82,8 @@ fn content_of_value(value: &Value) -> u64 {
 }
 
 fn content_hash(body: Option<&Bytes>, content_type: Option<&str>) -> u64 {
-    // The attempts of one call count its ttl from different times.
+    // The write that sets the expiry of a counter, set or map has that time in its content type.
+    // Each attempt counts the TTL from another moment, so that text is left out of the hash.
     let content_type = content_type.filter(|text| !Lifetime::is_in(text));
     let seed = content_type.map_or(0, |text| xxh3_64(text.as_bytes()));
     body.map_or(0, |body| xxh3_64_with_seed(body, seed))
@@ -158,7 +159,8 @@ impl IdempotencyCache {
         content: u64,
         now: Instant,
     ) {
-        // The store keeps the buffer of the request, unless it rewrites an element of a CRDT.
+        // The hash `content` is reused if the stored value is the very buffer of the request. That
+        // is so unless the store has rewritten the value, as it does for an element of a CRDT.
         let buffer = |body: &Option<Bytes>| body.as_deref().map(<[u8]>::as_ptr_range);
         let first = FirstAttempt::new(delta, |value| {
             let is_as_requested = buffer(&value.body) == buffer(&request.value)

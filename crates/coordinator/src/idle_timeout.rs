@@ -51,8 +51,9 @@ pub async fn call_until_stalled<R, F: Future<Output = Result<R, ReplicaError>>>(
 }
 
 impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
-    /// Returns the [last progress](ReplicaTransport::last_progress) with a node. None counts while
-    /// a membership change waits for the operations of this node.
+    /// Returns the [last progress](ReplicaTransport::last_progress) with a node. Returns `None`
+    /// while a membership change waits for the operations of this node, so that a slow call times
+    /// out and does not hold up the change.
     #[doc(hidden)]
     pub fn last_progress(&self, with: NodeId) -> Option<Instant> {
         let moved = self.transport().last_progress(with)?;

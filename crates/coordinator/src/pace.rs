@@ -52,7 +52,8 @@ impl Pace {
         }
     }
 
-    /// Adds a request that the coordinator has not served.
+    /// Records the latency of a request that was served outside the batches of the coordinator,
+    /// which records its own.
     pub fn note_request(&self, delay: Duration) {
         self.delays.note(delay);
     }

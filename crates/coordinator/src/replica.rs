@@ -190,8 +190,10 @@ impl<M: Membership, H: HintSink> Replica<M, H> {
         Ok(applied)
     }
 
-    /// Marks a key as complete if no other node owns it, so that the read after the write finds it.
-    /// Returns whether that was done.
+    /// Marks a key as complete if no other node owns it. Returns whether that was done.
+    ///
+    /// After a write has replaced a damaged record, reads of the key are refused until the other
+    /// owners have supplied what was lost. Without other owners there is nothing to wait for.
     fn complete_only_copy(&self, key: &ObjectKey) -> bool {
         let view = self.view();
         let owners = view.write_sets(key.token()).concat();

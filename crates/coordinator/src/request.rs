@@ -87,15 +87,17 @@ pub struct WriteOptions {
     /// The write replaces all earlier values, whether its context covers them or not. A delete then
     /// needs no context.
     pub last_writer: bool,
-    /// The write takes the place of the value with this time, which its context must cover. It is
-    /// then earlier than all that is later than that value.
+    /// The write takes the place of the value with this time, which its context must cover. It
+    /// keeps that value's place in the order of writes, so any write after that value also counts
+    /// as after this one.
     pub time: Option<HybridTime>,
     /// When the value expires, in milliseconds since the Unix epoch, in place of the ttl.
     pub expires_ms: Option<u64>,
     /// An earlier attempt with the same idempotency key may have been applied.
     pub repeated: bool,
     /// The write must begin before this time on the wall clock of the node that gets it, in
-    /// milliseconds since the Unix epoch. Its sender may report another attempt as applied then.
+    /// milliseconds since the Unix epoch. After that time its sender may have reported another
+    /// attempt as applied, and this one could undo a later write.
     pub deadline_ms: Option<u64>,
     /// If the write must be forwarded: the owner to ask first, or this node to ask none. For a
     /// write that cannot be retried, after a read has shown which owners answer.

@@ -90,7 +90,8 @@ impl Queues {
     pub(crate) fn insert(&mut self, receiver: &str, id: u64) {
         let ids = self.ids.entry(receiver.to_owned()).or_default();
         self.total += usize::from(ids.insert(id));
-        // The scheduler forgets idle receivers, so the first message must announce its receiver.
+        // The scheduler forgets an idle receiver, which then counts as unreachable there. So the
+        // first message must report it as up again, which `retry_now` does.
         if ids.len() == 1 {
             self.retry_now(receiver);
         }
@@ -110,6 +111,8 @@ impl Queues {
         }
     }
 
+    /// Reports a receiver to the scheduler as up, which ends its back-off. Does nothing if it has
+    /// no messages or is unreachable.
     pub(crate) fn retry_now(&mut self, receiver: &str) {
         if self.ids.contains_key(receiver) && !self.unreachable.contains(receiver) {
             self.scheduler.on_up(receiver.to_owned());

@@ -103,6 +103,7 @@ impl<C> TargetState<C> {
         }
     }
 
+    /// Resets the cursor and the counts for the next pass.
     fn end_pass(&mut self) {
         self.from = None;
         self.released = 0;
@@ -114,8 +115,8 @@ impl<C> TargetState<C> {
         let stalled = self.released == 0 && self.left > 0;
         self.stalls = match (stalled, self.early) {
             (false, _) => 0,
-            // New items start early passes, which say nothing about how long the other items should
-            // wait.
+            // This pass began early because of a new item, and not at the end of a back-off. So it
+            // does not lengthen the wait of the items that were refused before.
             (true, true) => self.stalls.max(1),
             (true, false) => self.stalls.saturating_add(1),
         };
@@ -183,6 +184,7 @@ impl<T: Ord + Clone, C: Clone> Scheduler<T, C> {
         let state = self.targets.get_mut(&target)?;
         if state.from.is_none() {
             state.marked = false;
+            // A new item clears `due`, so a pass without one has not waited for its time.
             state.early = state.due.is_none();
         }
         state.under_way = true;
@@ -192,6 +194,7 @@ impl<T: Ord + Clone, C: Clone> Scheduler<T, C> {
         // Without a rate limit nothing is reserved: even a reservation that costs nothing would
         // hold back a thread that has read its clock earlier.
         if self.config.items_per_second < NonZeroU64::MAX {
+            // The size is not known yet, so a full batch is reserved. `on_delivered` corrects it.
             self.rate_limiter.reserve(self.batch_units(), now);
         }
         Some(Job { target, from })

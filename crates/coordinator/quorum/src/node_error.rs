@@ -119,7 +119,7 @@ pub enum Error {
     /// See [`QuorumError::NotMember`].
     #[error("{}", QuorumError::NotMember)]
     NotMember,
-    /// The views of the two nodes differ. Nothing was done; gossip, then retry.
+    /// The two nodes differ in what they know of the ring. Nothing was done; gossip, then retry.
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The local store refused the operation or failed. Nothing was acknowledged.
@@ -253,7 +253,7 @@ pub enum Error {
     #[error("not applied: the write was settled, and will never be applied")]
     Settled,
     /// The key has forgotten writes as young as this one. **Unknown** for good; retry sooner, and
-    /// use slots.
+    /// use slots: idempotency keys of the form `@slot/NAME/NUMBER`.
     #[error(
         "unknown: the key no longer has the answers to writes of this age; retry sooner, and use slots for keys with many writes"
     )]

@@ -13,9 +13,9 @@
 //! write. It counts fallbacks only when no more owners can answer: each has failed, counts as down,
 //! or was silent until the call of `stop_waiting`.
 //!
-//! The writes that a [full](ReadOp::set_full) owner has refused may be on just one other owner and
-//! on fallbacks. So its answer counts only beside one that could have them, or beside those of all
-//! owners.
+//! A [full](ReadOp::set_full) owner has no free space, and the writes that it has refused may be on
+//! just one other owner and on fallbacks. So its answer counts only once an owner with space or a
+//! fallback with a hint has answered too, or once all owners have.
 //!
 //! Invariant: a successful read has merged the answers of at least R different nodes. A strict read
 //! with R + W > N therefore sees every acknowledged strict write.
@@ -212,7 +212,8 @@ impl<V: Merge> ReadOp<V> {
     }
 
     /// Reports that `from` runs, but that its copy is incomplete or damaged. If it is an owner, it
-    /// may have had the key, so a degraded read needs a value.
+    /// may have had the key. A degraded read then succeeds only if it finds a value, never as "not
+    /// found".
     pub fn on_refusal(&mut self, from: NodeId, reason: String) {
         self.owner_refused |= self.owners.contains(&from);
         self.on_reply(from, Err(reason));
@@ -261,7 +262,7 @@ impl<V: Merge> ReadOp<V> {
     }
 
     /// Returns the live owner that [`on_slow`](Self::on_slow) would ask, if the read needs one in
-    /// place of a quiet node.
+    /// place of a *quiet* node, one whose answer is overdue.
     #[doc(hidden)]
     pub fn spare_owner(&self, is_quiet: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let is_expected = |(node, state): &&(NodeId, AnswerState<V>)| {
@@ -499,6 +500,7 @@ impl<V: Merge> ReadOp<V> {
         }
         self.responded = true;
 
+        // "Full" here means a quorum that is not degraded, and has nothing to do with free space.
         let is_full = self.counted() >= self.quorum;
         let is_degraded = !is_full && self.has_degraded_quorum();
         let reached = is_full || is_degraded;

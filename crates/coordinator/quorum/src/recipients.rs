@@ -26,9 +26,10 @@ impl View {
             return self.write_owners(token);
         }
 
-        // If the target itself gains the key, no node copies from it, and its hints must not wait
-        // for another new owner. The target's transfer ends only after its hints, so a dead new
-        // owner would block the change, and could not be removed before the change has ended.
+        // If the target itself gains the key, no node copies from it, so it is the only recipient.
+        // Its hints must not wait for another new owner: the copying of data to the target ends
+        // only when they are delivered. If that other owner were dead, the change would never end,
+        // and the dead node cannot be removed before it has.
         let mut recipients = vec![target];
         if let [current, next] = &*self.write_sets(token)
             && current.contains(&target)

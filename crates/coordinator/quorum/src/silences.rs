@@ -102,7 +102,8 @@ impl Silences {
             let usual = &peer.round_trips[wait as usize];
             let before = usual.load(Relaxed);
 
-            // The answers after a freeze must not make the next freeze seem usual.
+            // The sample is capped. Otherwise the late answers of a peer that was frozen would
+            // raise its usual round trip, and its next freeze would go unnoticed.
             let sample = took.min(nanos(self.slow_after).max(before * 2));
             let smoothed = match before {
                 0 => sample,
@@ -142,8 +143,9 @@ impl Silences {
             return Some(due);
         }
 
-        // If no peer answers, the cause is more likely at this sender. One that has asked no other
-        // peer cannot tell, and so may give up on one peer.
+        // If no peer answers, the cause is more likely at this sender, so no further peer becomes
+        // quiet. The first one may: a sender that has asked no other peer has no other answers to
+        // go by.
         let since = self.stored(self.silent_since(peer, asked));
         let others_answer = peers.values().any(|it| it.heard.load(Relaxed) > since);
         if self.has_quiet() && !others_answer {
@@ -192,6 +194,7 @@ impl Silences {
         self.set_quiet(peer, false);
     }
 
+    /// Ends the quiet state of the peers whose `quiet_until` has passed.
     fn expire(&self, now: Instant) {
         if !self.has_quiet() {
             return;
@@ -203,6 +206,7 @@ impl Silences {
         }
     }
 
+    /// Converts a time to the form in which it is stored.
     fn stored(&self, time: Instant) -> u64 {
         nanos(time.saturating_duration_since(self.epoch))
     }

@@ -31,7 +31,7 @@ use crate::zones::{ZoneQuorum, local_copies, majority, replicas_by_zone};
 pub enum Quorum {
     /// So many copies, in any zones.
     Copies(usize),
-    /// A quorum that counts by zones.
+    /// A quorum that counts by zones: a majority in the coordinator's zone (`local`), or in each.
     Named(ZoneQuorum),
 }
 
@@ -293,7 +293,9 @@ impl<'a> Survival<'a> {
             QuorumMode::Sloppy => members.min(total),
         };
 
-        // Remote replicas fill in, so the zone may hold the `local` quorum of any other zone.
+        // A `local` write asks for a majority in its coordinator's zone, but takes copies elsewhere
+        // if it cannot get them there. So this zone may hold all copies of a write from any zone,
+        // and the zone with the fewest replicas asks for the fewest.
         let fewest = spread.first().filter(|_| spread.len() == self.zones.len());
         let fewest = fewest.map_or(0, |site| site.replicas);
         let suffice_inside = |copies: usize| {
@@ -361,7 +363,8 @@ impl<'a> Survival<'a> {
             let site = Site {
                 replicas,
                 live,
-                // One of them may be the node that stops.
+                // Fallbacks can replace at most `replicas` nodes. One more is counted, since
+                // `total_without` may take one of them away.
                 fallbacks: (members_up - live).min(replicas + 1),
             };
             (zone, site)

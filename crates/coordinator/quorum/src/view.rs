@@ -43,8 +43,9 @@ pub struct Fence {
     pub seen: u64,
 }
 
-/// Number of bits below the lag in [`Fence::seen`]. The lag has no field of its own, since programs
-/// write a fence in full. Only this file knows the bits.
+/// Number of bits below the lag in [`Fence::seen`]. The lag has no field of its own, since other
+/// programs build a `Fence` by naming all its fields, and a new one would break them. Only this
+/// file knows the bits.
 const CHANGE_BITS: u32 = 62;
 
 /// Orders values of [`Fence::seen`]: by the change, and then by the lesser lag.
@@ -55,8 +56,11 @@ fn progress(seen: u64) -> (u64, Reverse<u8>) {
 
 impl Fence {
     /// Returns the value of [`seen`](Self::seen), or of [`View::required`], for a sender that knows
-    /// `change` and has yet to take `lag` of its steps, at most 3. By that, replicas can refuse a
-    /// node that the change has left behind. Releases without lags admit every such sender.
+    /// `change` and has yet to take `lag` of its steps, at most 3.
+    ///
+    /// The steps are to write to the next ring, and to read from it. By the lag, replicas can
+    /// refuse a node that the change has gone on without. A release that knows no lags takes these
+    /// bits for a very high change number, and so admits the sender.
     pub fn lagging(change: u64, lag: u8) -> u64 {
         change | u64::from(lag) << CHANGE_BITS
     }
@@ -262,8 +266,9 @@ impl View {
         ranking
     }
 
-    /// Returns whether a copy on `node` outlasts an abort of the open change. That is possible
-    /// until reads move, and leaves only the members of the current ring.
+    /// Returns whether a copy on `node` outlasts an abort of the open change. A change can be
+    /// aborted until reads move to the next ring, and after an abort only the members of the
+    /// current ring remain.
     #[doc(hidden)]
     pub fn outlasts_abort(&self, node: NodeId) -> bool {
         #[cfg(feature = "planted-bugs")]

@@ -148,8 +148,9 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         }
     }
 
-    /// Returns whether distance may explain the silence of a node, so that no fallback should
-    /// replace it yet. A caller that waits until `deadline` keeps time for the fallbacks.
+    /// Returns whether the distance to another zone may explain the silence of a node, so that no
+    /// fallback should replace it yet. Never within two ticks of the caller's `deadline`, since the
+    /// fallbacks need that time.
     fn is_merely_far(
         &self,
         view: &View,
@@ -262,6 +263,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         deadline: Instant,
     ) {
         self.shared.report_timed(node, result, asked, deadline);
+        // Also tell `silences`, which tracks the peers whose answers are overdue.
         self.shared.note_end(node, None, result, asked);
     }
 

@@ -36,7 +36,8 @@ pub(crate) struct HintQueue<K, V> {
     changing: Mutex<()>,
     /// Number of groups that were begun.
     groups: AtomicU64,
-    /// The tasks that write, by the number of their group.
+    /// Counts the tasks that write, by the number of their group, so that `written` can wait for
+    /// the earlier ones.
     writers: Arc<Drain>,
 }
 
@@ -124,7 +125,8 @@ impl<K: Key, V: Merge> HintQueue<K, V> {
         async move { Ok(written.await??) }
     }
 
-    /// Completes when all hints so far are written. Other nodes may never cease to send more.
+    /// Completes when all hints so far are written. It does not wait for later ones, since other
+    /// nodes may never cease to send more.
     pub(crate) async fn written(&self) {
         let begun = self.groups.load(Ordering::Acquire);
         self.writers.ended_before(begun).await;

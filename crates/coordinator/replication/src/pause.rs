@@ -21,7 +21,7 @@ pub type Clock = Arc<dyn Fn() -> Instant + Send + Sync>;
 /// A client that sent a request before a pause may have given up and retried it on another node,
 /// and the value may have been read and deleted since. So no write from before a pause, and none
 /// that waited in a socket during it, is begun afterwards: servers refuse them, and writes that
-/// were admitted before get no dot.
+/// were admitted before are not stored.
 ///
 /// More than 0.75 s without a heartbeat counts as a pause. That is less than the second after which
 /// the client turns to another node. A heartbeat is due every 0.25 s, so a busy machine refuses
@@ -163,7 +163,7 @@ impl PauseDetector {
     }
 
     /// Returns whether every operation from before the last long pause (at least 30 s) must have
-    /// ended.
+    /// ended. That holds from 60 s after the pause on, and if there was none.
     pub fn no_recent_pause(&self, now: Instant) -> bool {
         let now = self.nanos(now);
         let since_beat = now.saturating_sub(self.last_beat.load(Ordering::Acquire));

@@ -124,6 +124,7 @@ impl<S: Hints, M: Membership> Replica<S, M> {
 
         async move {
             let (merged, held) = tokio::join!(merged, join_all(held));
+            // Background work slows down when these delays grow.
             self.delays.note(began.elapsed());
 
             // A failed merge fails all admitted copies. The hints then get their own results back.
@@ -207,7 +208,8 @@ fn check_read<K: Key>(view: &View, read: &Read<&K>) -> Result<(), ReplicaError> 
         return Err(Refusal::NotOwner.into());
     }
 
-    // Only owners are refilled, so a fallback would refuse for ever.
+    // A node recovers only the partitions that it owns. As a mere fallback it skips the check
+    // below, which it might otherwise fail for ever.
     if read.as_fallback && !view.stores(view.me, token) {
         return Ok(());
     }

@@ -177,8 +177,8 @@ impl<S: Listing> Store for Tracked<S> {
         &self,
         request: Transfer<S::Key>,
     ) -> Result<Page<S::Key, S::Value>, StoreError> {
-        // The sources are read before the values: a page that names no former member has their
-        // data.
+        // The sources are read before the values. This store drops the names of former members only
+        // when it has copied their data, so a page without those names is listed after that.
         self.add_sources(&request.sources).await?;
         let sources = self.sources().await;
 

@@ -133,8 +133,9 @@ impl Pacer {
         let usual = self.usual_delay.unwrap_or(mean);
         let rate = self.rate.unwrap_or(RATE_START);
 
-        // A delay that remains at the least rate has another cause, and must not hold work back for
-        // ever.
+        // A window counts towards the usual delay if it had no work, or was faster than usual. So
+        // does one at the least rate: a delay that remains then has another cause, and must not
+        // hold work back for ever.
         let is_usual = !has_work || rate == RATE_MIN || mean < usual;
         self.usual_delay = Some(if is_usual {
             (usual * 3 + mean) / 4

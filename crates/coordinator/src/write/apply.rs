@@ -54,6 +54,8 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
         let content = idempotency::content_of(request);
         let window_s = self.shared.idempotency_window.as_secs();
+        // The content of the mark. Its time is a placeholder, since the store uses that of the
+        // value.
         let mut attempt = Attempt::new(id.of_attempts(content), HybridTime(0), window_s);
         attempt.is_retry = write_options.repeated;
 
@@ -70,13 +72,14 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
         // Otherwise issue a dot, with a mark by which replicas recognize other attempts.
         order.attempt = Some(attempt);
         let mut applied = self.apply(request, write_options, &order, role, time)?;
+        // The delta carries the id, so that the other replicas put the write into their caches too.
         applied.delta = applied.delta.of_write(id.0);
         recent.remember_own(id, &applied.delta, request, content, Instant::now());
 
         // If a later write has already replaced an earlier attempt, the delta lacks the context of
-        // the request. The client must keep that, or its next write would leave siblings. A replica
-        // that has missed the later write needs it, or it would show the value beside those that
-        // the request has seen.
+        // the request. The client gets that context back anyway, or its next write would leave
+        // siblings. The replicas get the whole record instead of the delta: one that has missed the
+        // later write would otherwise show this value beside those that the request has seen.
         if !applied.seen.ge(&request.context) {
             applied.seen.merge(&request.context);
             if let Some(record) = self.sendable_record(&request.key) {
@@ -131,10 +134,12 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             return Ok(None);
         };
 
+        // The key remembers the mark of a request for longer if that is known to have been retried.
         state.note_retry(attempt.id);
         let delta = Delta::from(state);
         let delta = if is_same { delta.of_write(id.0) } else { delta };
 
+        // `hold` merges the delta into this node's copy, with a hint if the role is a fallback's.
         // The first attempt was applied, so a failure here leaves the outcome unknown.
         let held = replica.hold(key, &delta, role);
         let seq = held.map_err(|error| self.unknown(request, replica.view().me, &error))?;

@@ -17,6 +17,10 @@
 //!
 //! An attempt is *open* while its outcome is not known, and a *hedge* is a further attempt beside
 //! an open one. `planted::is` switches on a deliberate bug, which tests must find.
+//!
+//! An owner is *quiet* if its answer is overdue, *avoided* while its circuit breaker is open, and
+//! *full* without free space. To *suspect* it is to have its health checked by a *probe*. A `local`
+//! write needs a majority in this node's zone, and an `each-zone` write one in every zone.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -73,6 +77,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
 
         let is_local = options.zone_quorum == Some(ZoneQuorum::Local);
         let mut owners = self.other_live_owners(&view, request.key.token(), is_local);
+        // The caller may name the owner to ask first, or this node to ask none.
         match admitted.write_options.coordinator.take() {
             Some(node) if node == view.me => owners.clear(),
             Some(node) => owners.make_contiguous().sort_by_key(|owner| *owner != node),
@@ -169,8 +174,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
             Either::Right(((), answer)) => answer.await,
         };
 
-        // A near owner may have waited for a zone that is cut off. Avoiding it would send `local`
-        // reads there, so a probe decides.
+        // An owner in this zone may be healthy, and silent only because it waits for a zone that is
+        // cut off. If it were avoided, `local` reads would go to that other zone. So its silence is
+        // not reported as a failure, and a probe decides.
         let may_wait_for_others = || {
             let view = self.shared.membership.view();
             view.shares_zone(owner) && self.crosses_zones(&view, request, write_options)
@@ -379,8 +385,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
         let timeout = self.timeout();
         let mut write_options = self.next_write_options();
 
-        // A hedge needs a deadline too. If the first attempt wins, its mark does not say that it
-        // was retried, so the key soon forgets it, and a late hedge would count as a new write.
+        // A hedge needs a deadline too. A key remembers a mark for long only if the write is known
+        // to be a retry, which the first attempt is not. If that attempt wins, its mark is soon
+        // forgotten, and a late hedge would count as a new write.
         let is_hedge = self.has_marks && !self.open.is_empty();
         if is_hedge || write_options.last_writer || write_options.deadline_ms.is_some() {
             let now_ms = (coordinator.shared.wall_clock)();
@@ -389,8 +396,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
                 .unwrap_or(u64::MAX)
                 .saturating_sub(now_ms);
 
-            // Marks make a late first attempt at a plain value harmless, so it may take all its
-            // time.
+            // These attempts must begin before the next node is asked. An *element* is a part of a
+            // counter, set or map. A first attempt at a plain value may take until the caller's
+            // deadline, since marks make it harmless if it is late.
             if is_hedge || write_options.last_writer || crdt::is_element(&request.key) {
                 window_ms = window_ms.min(milliseconds(timeout));
             }

@@ -36,7 +36,7 @@ type Nodes = BTreeSet<NodeId>;
 pub(crate) struct Barrier {
     pub(crate) change: Change,
     current: RingMembers,
-    /// See [`RingState::needed`].
+    /// The members of both rings that the change does not remove. See [`RingState::needed`].
     needed: Nodes,
     moves: BTreeSet<Move>,
 }
@@ -106,8 +106,8 @@ impl Barrier {
         self.indispensable(Stage::ReadNew, &missing, participants)
     }
 
-    /// Returns whether a node at `ReadNew` should seal it: only absent nodes read from the old ring,
-    /// in its own opinion or in that of another node.
+    /// Returns whether a node at `ReadNew` should seal it: it finds that only absent nodes still
+    /// read from the old ring, or another node has found that and has sealed already.
     pub(crate) fn is_seal_due(&self, participants: &Participants) -> bool {
         let behind = self.behind(Stage::SingleNew, participants);
         !behind.is_empty() && behind.is_subset(&participants.absent)
@@ -119,8 +119,8 @@ impl Barrier {
         &self.needed - &participants.view.excused
     }
 
-    /// Returns the nodes that have not reached the stage before `stage`. A node that joins enters
-    /// `Announced` after the members.
+    /// Returns the nodes that have not reached the stage before `stage`. For `Announced`, the first
+    /// stage, these are the nodes that have not reached it: a joining node waits for the members.
     fn behind(&self, stage: Stage, participants: &Participants) -> Nodes {
         let before = stage.before().or(Some(Stage::Announced));
         let stage_of = |id: &NodeId| participants.view.marks.get(id)?.stage_of(self.change.id());
@@ -139,8 +139,10 @@ impl Barrier {
             return missing.clone();
         }
 
-        // A node that is excused from its transfer refills from the other owners. One that has
-        // streamed and then failed is of no use for that.
+        // Find the nodes that count towards the majorities. For `ReadNew`, deferring nodes count,
+        // and no absent node does, not even one that has reached `Streamed`. A node that is excused
+        // from its transfer must later copy the data from the other owners, and an absent one
+        // cannot supply it.
         let mut present = &self.awaited(participants) - missing;
         let mut deferring = Nodes::new();
         if stage == Stage::ReadNew {
@@ -175,7 +177,8 @@ impl Barrier {
                     }
                 }
             } else if stage <= Stage::Double && has_majority(old) && !has_majority(new) {
-                // Strict double writes must not fail where single ones succeed.
+                // A strict write to both rings needs a majority of the new owners too. The stage
+                // waits for them, or writes that succeed now would begin to fail.
                 in_minority.extend(new);
             }
         }

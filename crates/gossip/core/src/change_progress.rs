@@ -8,6 +8,10 @@
 //!
 //! Invariant: nodes that wait for each other are at most one stage apart. So a node that finds itself
 //! further behind was excused or has lost its mark. It resumes one stage before the furthest node.
+//!
+//! The stages are `Announced`, `Double` (a node writes to both rings), `Streamed` (it has the data
+//! that it gains), `ReadNew` (it reads from the next ring), `SingleNew` (it writes only there) and
+//! `Finished`. A change is *open* until it has finished or was aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -171,7 +175,8 @@ impl ChangeProgress {
         match status {
             _ if status.wants_in() && ring_state.current.contains(self.me) => Some(Status::Up),
             Status::Leaving if !in_a_ring && has_handed_over => Some(Status::Left),
-            // A change that only goes forward may grant a leave that was withdrawn meanwhile.
+            // The node has withdrawn its request to leave, but the change that grants it can no
+            // longer be aborted. So it leaves after all.
             Status::Up if self.is_let_go(ring_state) => Some(Status::Leaving),
             Status::Up if !in_a_ring => Some(Status::Removing),
             _ => None,

@@ -86,7 +86,8 @@ pub struct Gossip {
     nodes: NodeTable,
     /// Typical heartbeat delay over all nodes.
     usual_delay: HeartbeatDelay,
-    /// Standard deviations above the mean delay at which phi reaches its threshold.
+    /// Standard deviations above the mean delay at which a silent node is suspected: there phi, the
+    /// measure of the failure detector, reaches its threshold.
     deviations: f64,
     /// When the latest change of this node's own state was noticed.
     own_learned: Timestamp,
@@ -106,10 +107,12 @@ pub struct Gossip {
     left: BTreeMap<NodeId, Instant>,
     ring_state: Option<RingState>,
     partial_ring_state: Option<PartialRingState>,
-    /// The barrier of the last change that was [chosen](Self::set_chosen).
+    /// Decides which absent nodes a membership change need not wait for. It belongs to the last
+    /// change that was [chosen](Self::set_chosen) by consensus.
     barrier: Option<Barrier>,
     /// See [`set_absent`](Self::set_absent).
     absent: BTreeSet<NodeId>,
+    /// The requests, such as to join, that the next membership change must leave out.
     held: HeldRequests,
     rules: RingRules,
     /// See [`grow_replicas_to`](Self::grow_replicas_to).
@@ -315,7 +318,9 @@ impl Gossip {
 
     /// Returns how many peers are known to have the latest state of this node.
     pub fn up_to_date_peers(&self) -> usize {
-        // A late response to a `Syn` from before the stop looks like a confirmation.
+        // This node has announced its stop, but no message has carried that yet, so no peer can
+        // have it. A late response to an earlier `Syn` could still seem to confirm the latest
+        // state.
         if self.is_stop_unsent() {
             return 0;
         }
@@ -488,6 +493,7 @@ impl Gossip {
                 self.record_known_version(id, self.local.version);
             }
         }
+        // Another cluster has this address now, so it is not kept among those of forgotten nodes.
         if refusal == Refusal::WrongClusterName {
             self.forgetting.drop_address(address);
         }
@@ -509,6 +515,7 @@ impl Gossip {
     fn advance(&mut self, now: Instant) {
         let before = self.timestamp();
         self.now = self.now.max(now);
+        // A long gap is recorded as a pause of this process.
         self.note_time_since(before);
     }
 

@@ -33,9 +33,12 @@ impl PutOp {
     }
 
     /// Returns whether a `local` write lacks the majority of this node's zone in some set, and an
-    /// owner there may still answer in time. Even short of a majority its copy is worth the wait,
-    /// since the reads of this zone ask it first.
+    /// owner there may still answer in time.
+    ///
+    /// That owner's copy is worth the wait even if it cannot complete the majority, since the reads
+    /// of this zone ask the owner first.
     pub(super) fn awaits_own_zone(&self) -> bool {
+        // `view_if` returns the snapshot of the cluster only if the write has this zone quorum.
         let Some(view) = self.fallbacks.view_if(ZoneQuorum::Local) else {
             return false;
         };

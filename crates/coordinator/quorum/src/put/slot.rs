@@ -20,7 +20,8 @@ pub(super) struct Slot {
     pub(super) asked: SmallVec<Request, 1>,
     /// Whether this node keeps a hint for the owner, as a last resort.
     pub(super) hint_kept: bool,
-    /// Whether the owner has had its time, so that a `local` write waits for it no longer.
+    /// Whether the owner counts as slow. A `local` write, which prefers a majority in this node's
+    /// zone, then waits for it no longer.
     pub(super) is_late: bool,
 }
 

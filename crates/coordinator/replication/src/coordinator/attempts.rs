@@ -46,6 +46,8 @@ pub(super) fn note_refusal<R>(
 ) {
     let is_stale = match result {
         // A node of another cluster refuses every view, so waiting for a newer one is in vain.
+        // `OVERTAKEN` comes from a node that has stored the write, and found the view stale only
+        // afterwards.
         Err(ReplicaError::Refused(refusal)) => *refusal != Refusal::OtherCluster,
         Err(ReplicaError::Failed(reason)) => reason == OVERTAKEN,
         _ => false,
@@ -56,10 +58,11 @@ pub(super) fn note_refusal<R>(
 }
 
 /// Gossips for an attempt that `peer` has refused under `view`, and returns whether the attempt can
-/// be retried at once. It should not wait for silent nodes then: they may use up the time in which
-/// the others would serve it.
+/// be retried at once. The old attempt should then stop waiting for silent nodes, which would use
+/// up the time that the retry needs.
 pub(super) fn try_catch_up(membership: &impl Membership, peer: NodeId, view: &View) -> bool {
-    // The attempt's next alarm asks again, so this call only starts the gossip.
+    // One poll starts the gossip, without waiting for it. If the view has not changed yet, the
+    // attempt calls this function again at its next timer.
     membership.catch_up(peer, view.fence).now_or_never();
 
     let latest = membership.view();

@@ -66,6 +66,7 @@ impl<S: Store, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<Hinted
     pub async fn stop(self) {
         self.stop.send_replace(());
         self.stop.closed().await;
+        // `u64::MAX` stands for all operations in progress, whenever they began.
         self.shared.drain.ended_before(u64::MAX).await;
         self.replica().store().hints.written().await;
     }
@@ -125,6 +126,7 @@ async fn send<S: Store, M: Membership, T: Transport<S::Key, S::Value>>(
     batch: HintBatch<S>,
 ) -> Option<Answered<S>> {
     let target = batch.receiver().parse().ok()?;
+    // The view is a snapshot of the rings. A membership change waits while the guard is held.
     let (_guard, view) = shared.begin();
 
     let sends = batch.messages().iter().map(|hint| {

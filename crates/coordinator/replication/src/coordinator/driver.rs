@@ -14,6 +14,9 @@
 //!
 //! Invariant: each operation gives exactly one outcome, by its deadline. The batch holds a
 //! [`DrainGuard`] until all its work has ended, so a membership change waits for it.
+//!
+//! A node is *quiet* if it owes an answer, and has sent nothing for a few of its usual round trips.
+//! To *suspect* a node is to report it as slow, so that its health is checked.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -168,6 +171,7 @@ where
             slot.alarm = slot.alarm.min(slow_at);
             alarm = alarm.min(slot.alarm);
         }
+        // The timer first fires for a check for quiet nodes, unless an alarm comes sooner.
         let first_check = self.shared.standing_timer.first_check(now);
         let mut timer = pin!(sleep_until(alarm.min(first_check)));
 
@@ -334,7 +338,8 @@ where
             self.outcomes.push(outcome);
             self.foreground.ended += 1;
             if at == 0 {
-                // One sample stands for the batch.
+                // Background work slows down when requests take longer. One sample of their latency
+                // stands for the whole batch.
                 self.effects
                     .shared
                     .replica

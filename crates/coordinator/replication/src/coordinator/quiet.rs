@@ -56,7 +56,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
         owners.sort_by_key(|node| self.membership.is_avoided(*node));
     }
 
-    /// Returns the owners whose writes go to fallbacks for lack of free space.
+    /// Returns the owners whose writes go to fallbacks for lack of free space. Returns none if
+    /// there are no fallbacks: the mode is strict, or all members are owners.
     pub(super) fn full_owners(
         &self,
         view: &View,
@@ -79,6 +80,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Shared<S, M, T> {
             && (!is_local || view.shares_zone(owner))
             && self.silences.take_hedge(Instant::now().into_std())
         {
+            // This makes the read ask its next candidate, which is `owner`.
             read.on_slow();
         }
     }

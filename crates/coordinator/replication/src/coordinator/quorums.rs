@@ -43,8 +43,10 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         ReadPlan::new(view, token, quorum, options.mode)
     }
 
-    /// Returns one R for all partitions of a scan. Their numbers of owners in a zone differ by one
-    /// at most, so the greatest `local` needs no other zone where their own would not.
+    /// Returns one R for all partitions of a scan.
+    ///
+    /// For `local` it is the greatest R of any of them. Their numbers of owners in a zone differ by
+    /// one at most, so a partition that can make its own R within this zone can make that one too.
     pub(super) fn scan_quorum(
         &self,
         view: &View,

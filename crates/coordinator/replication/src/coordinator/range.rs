@@ -3,6 +3,10 @@
 //!
 //! The state machine of a get decides which nodes to ask and when R is reached. It learns only
 //! whether each answer is empty; the answers themselves go to the caller. Nothing is repaired.
+//!
+//! A *view* is this node's snapshot of the rings and the live members. A node is *quiet* if its
+//! answer is overdue, and a *hedge* asks a further replica in its place. A *full* replica has no
+//! free space, and so may lack recent writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -116,7 +116,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
         self.shared.order_by_health(view, &mut plan.first, is_local);
         let is_own_first = plan.first.first() == Some(&view.me);
 
-        // The answer to a probe counts, so one of another zone could replace a local one.
+        // The answer to a probe counts towards R. So a `local` read, whose quorum should come from
+        // this zone, probes only if all nodes that it asks are in this zone.
         let is_near = |node: &NodeId| view.shares_zone(*node);
         let probes = is_probe_due && (!is_local || plan.first.iter().take(needed + 1).all(is_near));
 

@@ -102,7 +102,8 @@ impl<S: Listing, T: Transport<S::Key, S::Value>>
         Ok(())
     }
 
-    /// Waits until a source answers under this ring.
+    /// Waits until a source answers under this ring. Meanwhile the guard `_awaiting` makes the
+    /// errors of the incomplete store name that source.
     async fn reach(&self, source: &str) -> Result<(), SetupError> {
         let _awaiting = self.store().awaiting(source);
         self.fetch_page(source, None).await.map(drop)

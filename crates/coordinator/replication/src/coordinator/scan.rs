@@ -57,7 +57,8 @@ pub trait Scan: Sync {
 /// The rank of an owner among those that a scan may ask. The least is asked first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ScanRank {
-    /// Whether it is away, or is being refilled.
+    /// Whether it is away, or is being refilled. After it, a *quiet* owner is overdue with an
+    /// answer, and a *full* one has no free space.
     is_unable: bool,
     is_other_zone: bool,
     is_quiet: bool,
@@ -73,7 +74,7 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
     ///
     /// Owners that are down or avoided get only a quarter of the timeout, at least twice
     /// [`slow_after`](crate::Config::slow_after). A caller that needs several scans for one request
-    /// then has time left to name them.
+    /// then fails in time to tell which owners are missing.
     ///
     /// # Errors
     /// As for a `get` in the first partition.
@@ -103,7 +104,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Coordinator<S, M, 
             let is_silent = |answer: &Answer| answer.kind == AnswerKind::Silent;
             match scanned {
                 Ok(scanned) => return Ok(scanned),
-                // The attempt has given up on an owner, for which another one would wait again.
+                // The attempt has given up on an owner that is away. A retry would only wait for
+                // that owner again, so the scan fails now.
                 Err(answers) if Instant::now() < deadline && answers.iter().any(is_silent) => {
                     return Err(QuorumError::Unreadable {
                         needed: quorum,

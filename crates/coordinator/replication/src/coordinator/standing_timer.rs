@@ -24,14 +24,16 @@ struct State {
 }
 
 impl StandingTimer {
-    /// Returns when a request that is sent `now` first checks for quiet peers.
+    /// Returns when a request that is sent `now` first checks for quiet peers, those whose answers
+    /// are overdue. Arms the standing timer for that time if it is needed.
     pub(super) fn first_check(&self, now: Instant) -> Instant {
         let due = now + Silences::TIMEOUT_MIN;
         let Some(mut state) = self.0.try_lock() else {
             return due;
         };
 
-        // The end of the timer is a wakeup too, which rare requests would not make up for.
+        // The standing timer costs a wakeup itself when it ends. So it is armed only if requests
+        // are frequent: this one has come before the timer of the previous one has ended.
         let follows_another = state.last_due.replace(due) > Some(now);
         let is_armed = state.timer.as_ref().is_some_and(|it| it.deadline() > now);
         if follows_another && !is_armed {

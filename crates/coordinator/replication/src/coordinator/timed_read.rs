@@ -42,6 +42,7 @@ impl<V: Merge> TimedRead<V> {
         degrade: Degrade,
         began: Instant,
     ) -> Self {
+        // This node may hold a hint for the key too, so it takes its place among the fallbacks.
         plan.fallbacks.include_coordinator();
         let mut read = Self {
             needed: plan.quorum,
@@ -91,6 +92,8 @@ impl<V: Merge> TimedRead<V> {
         deadline: Instant,
     ) {
         let refused_by = self.refused_by.filter(|_| !self.op.responded());
+        // A peer has refused this node's view of the ring. If gossip has brought a newer one, the
+        // attempt ends now, so that the read is retried under that view.
         if refused_by.is_some_and(|peer| try_catch_up(&*shared.membership, peer, view)) {
             return self.op.on_deadline();
         }
@@ -102,6 +105,7 @@ impl<V: Merge> TimedRead<V> {
         {
             self.op.stop_waiting();
         }
+        // Unless the read has its answer by now, this asks further nodes.
         self.op.on_silence();
     }
 

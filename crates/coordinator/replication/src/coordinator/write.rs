@@ -222,6 +222,8 @@ impl<'a, S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Writes<'a, S, 
     ) -> Result<(), QuorumError> {
         let (mut plan, quorums) = self.plan(put.key.token(), &put.options)?;
         if put.is_given {
+            // A given value need not be stored here first. If this node is no owner of the key, it
+            // gets a copy only as any other fallback does.
             plan = plan.without_own_hint();
         }
 

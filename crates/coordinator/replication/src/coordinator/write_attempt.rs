@@ -87,6 +87,8 @@ impl<K, V> WriteAttempt<K, V> {
     }
 
     pub(super) fn start(&mut self, membership: &impl Membership) {
+        // A `local` write waits for the owners in this zone, but not for those that are avoided
+        // because they have failed recently.
         if self.put.options.is_local() {
             self.op.expect_late(|owner| membership.is_avoided(owner));
         }
@@ -198,7 +200,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
     fn on_slow(&mut self, shared: &Shared<S, M, T>, view: &View) -> bool {
         let refused_by = self.refused_by.filter(|_| !self.op.responded());
         if refused_by.is_some_and(|peer| try_catch_up(&*shared.membership, peer, view)) {
-            // The outcome starts the next attempt. This one goes on for its copies.
+            // A peer has refused the view, and gossip has brought a newer one. Reporting the missed
+            // quorum now starts a retry under that view. This attempt goes on for its copies.
             self.op.on_client_timeout();
         }
 
@@ -211,8 +214,8 @@ impl<S: Hints, M: Membership, T: Transport<S::Key, S::Value>> Operation<S, M, T>
         // Once the caller has its answer, one hedge is enough: the rest can become hints.
         let hedges_max = if is_answered { 1 } else { HEDGES_MAX };
         if self.hedges < hedges_max {
-            // A hedge that spares a far owner is not counted, since that owner may need all hedges
-            // later.
+            // An owner in another zone gets more time before a fallback replaces it. A hedge that
+            // spares such an owner is not counted, since it may need all hedges later.
             let spares_any = self.op.on_slow_except(has_time);
             self.hedges += u8::from(!spares_any);
         } else if is_answered && self.put.is_given {

@@ -6,9 +6,12 @@
 //! say. The requests come from a member that no stage waits for, so they follow any stage that a
 //! node has reached. A write reaches its replicas one by one, at any time.
 //!
-//! The parent module defines the stages. An *owner* is a replica of the partition. A node *seals*
-//! its stage by refusing senders that are too far behind, and *defers* by putting off the copying
-//! of what it gains. A new owner that has missed its transfer *refills* from the others.
+//! The stages are `Announced`, `Double` (a node writes to both rings), `Streamed` (it has the data
+//! that it gains), `ReadNew` (it reads from the new ring), `SingleNew` (it writes only there) and
+//! `Finished`. A *source* is an old owner from which a new one copies. An *owner* is a replica of
+//! the partition. A node *seals* its stage by refusing senders that are too far behind, and
+//! *defers* by putting off the copying of what it gains. A new owner that has missed its transfer
+//! *refills* from the others.
 
 mod abort;
 
@@ -145,6 +148,8 @@ impl Model {
     fn next_stage(&self, progress: Progress, node: usize) -> Option<Stage> {
         let change = self.barrier.change.id();
         let mark = |node: usize| progress.stages[node].map(|stage| StageMark { change, stage });
+        // The stage that a node shows to the others. If the rule is broken, a deferring node shows
+        // `Streamed` although it lacks the data.
         let shown = |node: usize| {
             let is_counted =
                 progress.deferring >> node & 1 == 1 && !self.follows(Rule::DeferredAreNotCounted);
@@ -191,6 +196,7 @@ impl Model {
 
         let passes_transfer =
             state.progress.stages[node] < Some(Stage::Streamed) && stage >= Stage::Streamed;
+        // Each new owner replaces one old one. It needs the data of that one, or of a majority.
         let mut successions = each(self.new & !OLD).zip(each(OLD & !self.new));
         if passes_transfer && let Some((_, replaced)) = successions.find(|(new, _)| *new == node) {
             let sources = std::mem::take(&mut state.sources[node]);

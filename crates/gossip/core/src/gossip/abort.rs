@@ -57,6 +57,7 @@ impl Gossip {
 
         ring_state.open = None;
         ring_state.current.number = change.number;
+        // The ring state has changed, so update the requests for removals that this node gossips.
         self.relay_removals();
         self.push(Event::RingStateChanged);
         true
@@ -68,6 +69,7 @@ impl Gossip {
     #[doc(hidden)]
     pub fn has_lost_majority(&self, ring: &dyn Placement) -> bool {
         let asked = self.removals();
+        // A removal that has to wait does not count.
         let mut removed = &asked - &self.held_removals(&asked);
         removed.extend(self.open_change().iter().flat_map(|open| &open.removing));
         let Some(ring_state) = self.ring_state.as_ref().filter(|_| !removed.is_empty()) else {
@@ -126,7 +128,8 @@ impl Gossip {
         }
     }
 
-    /// A removed member that runs again leaves no vacancy, since only the change stops it.
+    /// Returns whether the removal of a member waits for a replacement. It does not while that
+    /// member is live, since only the change that removes it makes it stop.
     fn is_vacant(&self, id: NodeId) -> bool {
         self.held.vacant.contains(&id) && self.removals().contains(&id) && !self.is_live(id)
     }

@@ -21,9 +21,11 @@ const KEY_SEALED: &str = "change-sealed";
 const KEY_DEFERRED: &str = "change-deferred";
 
 impl Gossip {
-    /// Opens the change of `chosen`, on which a majority has agreed by consensus. It replaces a
-    /// competing change that is not past `Announced` here, and none replaces it. A ring state with
-    /// another current ring is ignored. O(partitions) for a new change.
+    /// Opens the change of `chosen`, on which a majority has agreed by consensus.
+    ///
+    /// It replaces a competing change, unless this node is past `Announced`, the first stage, in
+    /// that one. No competing change replaces a chosen one. A ring state with another current ring
+    /// is ignored. O(partitions) for a new change.
     pub fn set_chosen(&mut self, chosen: &RingState) {
         let Some(ring_state) = &self.ring_state else {
             return;
@@ -42,6 +44,8 @@ impl Gossip {
         self.barrier = chosen.validate().ok().and_then(|()| Barrier::of(chosen));
         if self.barrier.is_some() && !is_open {
             self.ring_state = Some(chosen.clone());
+            // Take back this node's acknowledgement of a rival change, and update the requests for
+            // removals that it gossips.
             self.withdraw_superseded();
             self.relay_removals();
             self.push(Event::RingStateChanged);
@@ -121,7 +125,10 @@ impl Gossip {
     }
 
     /// Lets the others go on without the partitions that this node gains, where the remaining
-    /// owners are a majority. It must have sealed `Double`, and done all else for `Streamed`.
+    /// owners are a majority.
+    ///
+    /// It must have sealed `Double`, the stage in which it writes to both rings. It must also have
+    /// done all that the next stage, `Streamed`, asks for, except for copying those partitions.
     ///
     /// # Errors
     /// As for [`set_sealed`](Self::set_sealed).
@@ -162,8 +169,8 @@ impl Gossip {
             .members()
             .filter(|state| state.value(KEY_RECOVERING).is_some());
 
-        // A node that leaves is waited for. Outside the rings it would be forgotten, with the writes
-        // that only it has.
+        // A node that leaves of its own accord never counts as absent. If the change went on
+        // without it, it would be in no ring and be forgotten, with the writes that only it has.
         let removals = self.removals();
         let may_be_absent =
             |id: &NodeId| barrier.change.target.contains(*id) || removals.contains(id);

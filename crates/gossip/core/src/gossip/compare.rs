@@ -16,6 +16,8 @@ use crate::{Digest, KeySpan};
 impl Gossip {
     /// Returns this node's digests for the buckets in which the two views differ, within a budget
     /// of bytes. It begins with a random bucket, so that all get their turn.
+    ///
+    /// `sums` has this node's hashes of each bucket, and `theirs` the peer's, folded to 32 bits.
     pub(super) fn differing(
         &mut self,
         buckets: Buckets,

@@ -8,6 +8,11 @@
 //! hashed ids; see [`compare`](super::compare). A *digest* has the version that is known of one
 //! node, and a *delta* the changes after a version. A *generation* is the number of one run of a
 //! node.
+//!
+//! A *heartbeat* is a counter that a node raises in each round. If it or the generation goes back,
+//! the node is *stale*: it runs on an old copy of its data directory. A peer is *met* once this
+//! node has its state, and otherwise may be *remembered* from before this node's start. The *ring
+//! state* has the members and the open membership change, and travels in *parts*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +44,8 @@ impl Gossip {
             Ok(true) => {}
             Ok(false) => return Ok(None),
             Err(error) => {
-                // Only a `Syn` gets the clock. The stale node's response to that is refused too,
+                // A stale node is sent this node's clock, from which it learns how old its data
+                // directory is. Only a `Syn` gets that: the response to the clock is refused too,
                 // and answering it again would never end.
                 if error.refusal() == Refusal::LostMemory && matches!(message, Message::Syn(_)) {
                     self.send_clock(message.header());
@@ -147,8 +153,8 @@ impl Gossip {
         Err(self.conflict(header, own_address))
     }
 
-    /// Refuses a second node with an id that is in use, whatever its generation, and a node that
-    /// knows fewer of its own starts than this one.
+    /// Refuses a second node with an id that is in use, whatever its generation. Also refuses a
+    /// stale node: one whose generation or heartbeat is behind what this node knows of it.
     fn admits_address(&mut self, header: &Header) -> Result<bool> {
         let id = header.from;
         let met = self.peers.get(&id).map(|peer| Arc::clone(&peer.state));
@@ -160,14 +166,16 @@ impl Gossip {
         if header.generation > generation {
             self.refuse_if_stale(id, header.generation, header.heartbeat)?;
         } else if met.is_none() {
-            // The message may have been in transit since before this node started.
+            // The message may have been in transit since before this node started. Its heartbeat
+            // may then be a little behind the remembered one, although the sender is not stale.
             let latest = header.heartbeat.saturating_add(HEARTBEATS_IN_TRANSIT);
             self.refuse_if_stale(id, header.generation, latest)?;
         }
 
         let moved = address != header.address;
         if moved && self.holds_its_address(id) {
-            // If the address is outdated, this is known at the next attempt.
+            // The id may still be in use at its known address. A ping there settles that for the
+            // sender's next message.
             self.ping_known_address(id);
 
             // An address from before this node's start is no evidence of a second node, and a
@@ -178,8 +186,9 @@ impl Gossip {
             return Err(self.conflict(header, address));
         }
 
-        // A node at its old address that was already met learns of its later start by the exchange
-        // itself.
+        // A node that has moved must have a new generation. At its known address an earlier
+        // generation is refused only if the peer is not met. A peer that is met learns from the
+        // exchange itself that a later generation of it is known.
         let is_earlier = if moved {
             header.generation <= generation
         } else {
@@ -195,10 +204,12 @@ impl Gossip {
         Ok(true)
     }
 
-    /// Returns whether another process has begun the same generation. Then this one runs on a copy of
-    /// the data directory from before that start, and lacks what was written since.
+    /// Returns whether another process has begun the same generation. Then the sender runs on a
+    /// copy of the data directory from before that start, and lacks what was written since.
     fn is_repeated_start(&self, header: &Header) -> bool {
         let process = self.process_of(header.from, header.generation);
+        // Only a node that counts its heartbeats across restarts numbers its runs durably. The
+        // process 0 means that none is known.
         counts_all_heartbeats(header.heartbeat) && process != 0 && process != header.process
     }
 
@@ -269,6 +280,8 @@ impl Gossip {
         self.record_response();
         self.receive_ring_state_part(header.from, part)?;
         self.apply_heartbeats(&header, &beats);
+        // The peer tells which heartbeat it had of this node. One that this run has not sent
+        // reveals an earlier run with the same generation.
         if let Some(heartbeat) = heard_of_receiver {
             self.check_own_heartbeat(header.from, heartbeat as u16);
         }
@@ -320,6 +333,7 @@ impl Gossip {
         }
         // The message may have brought the state of the sender itself.
         self.record_sender(&header);
+        // The new states may request the removal of members, which this node then gossips too.
         self.relay_removals();
 
         // Send what the peer has asked for.
