@@ -20,8 +20,8 @@ pub struct Discovery {
     /// The seeds, without this node.
     seeds: Vec<String>,
     gossiping: JoinHandle<()>,
-    /// The task that raises this node's generation if peers know a greater one from an earlier
-    /// start.
+    /// The task that raises this node's *generation*, the number by which peers order its starts,
+    /// if they know a greater one from an earlier start.
     renewing: JoinHandle<()>,
 }
 

@@ -4,6 +4,8 @@
 //! A node's *view* is the states of all nodes as far as it knows them. Its *generation* grows with
 //! each start. To compare views, nodes are ordered by the hashes of their ids (their *keys*) and
 //! divided into equal *buckets*. A *span* is a range of such keys.
+//!
+//! The *ring state* is the members of the current ring, and the membership change in progress.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;

@@ -26,7 +26,8 @@ pub const KEY_REPLACES: &str = "replaces";
 /// Key that a node sets, to any value, while it may lack data that a majority of the owners must
 /// keep. Removals count it as lost.
 pub const KEY_LEARNER: &str = "learner";
-/// Key of a node that is being refilled: it may lack writes that it has acknowledged.
+/// Key of a node that may lack writes that it has acknowledged, and is copying them back from other
+/// replicas (a *refill*).
 #[doc(hidden)]
 pub const KEY_RECOVERING: &str = "recovering";
 
@@ -36,7 +37,8 @@ pub const TEXT_BYTES_MAX: usize = 256;
 pub const VALUE_BYTES_MAX: usize = 8 * 1024;
 /// Greatest number of keys that the application may set on a node, and of items in a delta.
 pub(crate) const KEYS_MAX: usize = 256;
-/// Greatest number of items in a state: the keys or their tombstones, a collection and a stop.
+/// Greatest number of items in a state: the keys or their tombstones, and two keys of gossip
+/// itself, for the latest collection and for the announcement of a stop.
 pub(crate) const ITEMS_MAX: usize = KEYS_MAX + 2;
 
 /// Gossiped state of one node. Only the node itself changes it; all others pass it on.
@@ -144,7 +146,8 @@ impl NodeState {
             return Ok(false);
         }
 
-        // Peers of earlier releases hold `KEYS_MAX` items of any kind, so tombstones go at that size.
+        // Peers of earlier releases hold at most `KEYS_MAX` items, tombstones included, so those
+        // are collected at that size. The keys of gossip itself (`is_own`) are never refused.
         if known.is_none() && self.kv.len() >= KEYS_MAX {
             if !is_own(&key) && self.entries().count() >= KEYS_MAX {
                 return Err(too_long("keys", KEYS_MAX + 1, KEYS_MAX));
@@ -163,7 +166,8 @@ impl NodeState {
         let mut added = Vec::new();
         let mut changed = false;
         for (key, entry) in items {
-            // A key that is missing below the known version was collected, or has a later value.
+            // An unknown key counts only if it is newer than the whole known state. An older one
+            // comes from a delayed delta, and has since been collected or set again.
             let known = self.kv.get(&key).map(|known| known.version);
             if entry.version > known.unwrap_or(self.version) {
                 added.extend(known.is_none().then(|| key.clone()));

@@ -17,8 +17,8 @@ use crate::{ChangeId, Error, Result};
 ///
 /// A node enters a stage only when every needed node has gossiped the one before, and only after it
 /// has done the duty of the stage. Needed are the members of both rings, except those being
-/// removed. A needed node that is down blocks the change, unless that was
-/// [chosen](crate::Gossip::set_chosen).
+/// removed. A needed node that is down blocks the change, unless a majority has
+/// [chosen](crate::Gossip::set_chosen) that change by consensus.
 ///
 /// | stage        | needed of all | duty before entering                            | writes to | reads from |
 /// |--------------|---------------|-------------------------------------------------|-----------|------------|
@@ -113,9 +113,11 @@ impl Stage {
         u8::from(self < Stage::Double) + u8::from(self < Stage::ReadNew)
     }
 
-    /// Returns the stage with the greatest [lag](Self::lag) that a replica at `stage` serves; `None`
-    /// if senders need not know of the change. A replica that has *sealed* its stage no longer serves
-    /// the one before. It must seal `Double` before it sends data to a new owner.
+    /// Returns the earliest stage whose requests a replica at `stage` serves; `None` if senders
+    /// need not know of the change. Stages with the same [lag](Self::lag) count as equal.
+    ///
+    /// That is the stage before its own, until the replica *seals* its stage, and so refuses
+    /// senders that are behind it. It must seal `Double` before it sends data to a new owner.
     pub fn oldest_admitted(stage: Option<Stage>, is_sealed: bool) -> Option<Stage> {
         let before = stage?.before()?;
         if is_sealed { stage } else { Some(before) }

@@ -123,6 +123,7 @@ pub(crate) fn item_len(key: &str, value: &Versioned) -> usize {
 }
 
 fn write_item(sink: &mut impl Sink, key: &str, value: &Versioned) {
+    // Earlier releases know the key that announces a stop by another name, which the wire keeps.
     sink.text(swap_for_wire(key));
     sink.text(&value.value);
     sink.varint(value.version);

@@ -169,7 +169,8 @@ fn time_and_randomness() -> (u64, u64) {
 /// Raises this node's generation whenever peers know a greater one. That happens if the clock was
 /// further ahead at an earlier start.
 async fn renew_generation(handle: GossipHandle, mut events: Receiver<Event>) {
-    // A refusal does not say how far ahead the earlier start was, so the step doubles from 1 s.
+    // A peer that knows a later generation refuses this node with `LostMemory`. That does not say
+    // how far ahead the earlier start was, so the step doubles from 1 s.
     let mut step: u64 = 1_000_000;
     loop {
         let own = || handle.with(|gossip| gossip.local().generation);

@@ -111,8 +111,8 @@ impl<T: GossipTransport> Rounds<T> {
         passed_over
     }
 
-    /// Returns whether a running exchange holds up the next one. An old one does not: a partition
-    /// may have swallowed it, and must not keep news from the node long after its end.
+    /// Returns whether a running exchange holds up the next one. An old one does not: it may have
+    /// been lost in a network partition, and must not delay gossip once that has healed.
     fn is_busy(&self, to: &str) -> bool {
         let mut running = self.busy.values();
         running.any(|it| it.to == to && it.began.elapsed() < RETRY_AFTER)
@@ -145,6 +145,7 @@ impl<T: GossipTransport> Rounds<T> {
         let deadline = Instant::now() + STOP_ANNOUNCEMENT_MAX;
         // Running exchanges may have read the state before the announcement.
         self.finish_exchanges(deadline).await;
+        // `wanted` is the number of peers that should know of the stop before the process ends.
         // The loop runs at least once, and learns the real number after its exchanges.
         let mut wanted = usize::MAX;
         while Instant::now() < deadline
@@ -184,6 +185,7 @@ async fn exchange<T: GossipTransport>(handle: GossipHandle, transport: Arc<T>, o
             let arrived = now();
             // `receive` logs errors itself.
             if let Ok(next) = handle.receive(answer) {
+                // The round trip bounds how far the peer's wall clock is from this node's.
                 handle.with(|gossip| gossip.measure_clock(began, arrived, &header));
                 message = next;
             }

@@ -252,12 +252,14 @@ impl<H: ChangeHost> ChangeDriver<H> {
     async fn do_duty(&self, ring_state: &RingState, step: StageMark) -> Result<(), HostError> {
         match step.stage {
             Stage::Double | Stage::ReadNew | Stage::SingleNew => {
+                // This routes new requests by the stage, and waits for those that began before.
                 self.host.route(ring_state, Some(step))?;
                 if !is_planted("drain-skipped") {
                     self.host.drain().await;
                 }
             }
             Stage::Streamed if !is_planted("gains-not-fetched") => {
+                // The dead nodes that are being removed, from which nothing can be copied.
                 let given_up = self.gossip.with(|gossip| gossip.given_up());
                 self.host.fetch_gains(ring_state, &given_up).await?;
             }
@@ -271,7 +273,8 @@ impl<H: ChangeHost> ChangeDriver<H> {
             return Ok(());
         }
 
-        // A request that is still under way may leave a write here for another node.
+        // A request that is still under way may yet store a write here for another node, so those
+        // must end first.
         self.host.drain().await;
         self.host.hand_over().await
     }
@@ -378,6 +381,7 @@ impl<H: ChangeHost> ChangeDriver<H> {
         gossip.address_of(id).map(str::to_owned).or_else(earlier)
     }
 
+    /// Keeps the nodes that ask to join out of proposals while this node cannot call them.
     async fn review_joiners(&self) {
         let mut joiners = self.joiners.lock().await;
         self.gossip.with(|it| joiners.review(it, Instant::now()));

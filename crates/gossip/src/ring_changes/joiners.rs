@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use crate::{Contact, Gossip, HeldRequests, NodeId, WaitReason};
 
-/// A joiner that no exchange has tried within so many intervals is let in. A transport of datagrams
-/// never tells how an exchange has ended.
+/// A joiner is let in after this many gossip intervals if no call to it has a known outcome. A
+/// transport of datagrams never tells how an exchange has ended, and would keep it out for ever.
 const UNTRIED_INTERVALS: u32 = 10;
 
 /// Since when this node knows each joiner.

@@ -61,6 +61,8 @@ pub(super) fn plan(
         return commit(ring_state);
     }
 
+    // Follow the ring with this node's status: `Up` once it is a member, `Removing` if it was
+    // dropped. The `false` says that it has not handed over its data, so `Left` is never due here.
     match progress.status_due(&ring_state, gossip.local().profile.status, false) {
         Some(Status::Removing) => return Ok(Action::Stop),
         Some(status) => {

@@ -12,7 +12,8 @@ use crate::{Event, Gossip, NodeId, Problem, Refusal};
 pub(crate) struct Diagnosis {
     /// The seeds, without this node.
     seeds: Vec<String>,
-    /// Whether this node raises its generation by itself, which ends a refusal as `LostMemory`.
+    /// Whether this node raises its *generation* (the number of its start) by itself. A refusal as
+    /// `LostMemory`, which says that the generation has gone back, then passes.
     renews_generation: bool,
     /// When the seeds count as silent. `None` while there are peers.
     silent_at: Option<Instant>,
@@ -85,7 +86,9 @@ impl Diagnosis {
         let may_pass = match refusal {
             Refusal::LostMemory => self.renews_generation && gossip.local().generation < u64::MAX,
             Refusal::IdConflict => {
-                // With peers and after a gap, the earlier refusals belong to a finished restart.
+                // After a restart at a new address, peers refuse the id until they notice that the
+                // old process is gone. So only refusals that outlast that are reported. The time
+                // counts anew if this node has peers and the last refusal is long ago.
                 let lasts = |(_, latest): &_| is_alone(gossip) || now - *latest < restart;
                 let (first, _) = self.id_refused.filter(lasts).unwrap_or((now, now));
                 self.id_refused = Some((first, now));
@@ -137,6 +140,7 @@ impl Diagnosis {
         let restart = gossip.config().interval * RESTART_INTERVALS;
         let mut before = std::mem::take(&mut self.claims);
         let mut problems = Vec::new();
+        // `conflicts` lists the ids that a second address has claimed within the given time.
         for (id, other) in gossip.conflicts(restart) {
             let claim = (id, other.to_owned());
             let mut since = before.remove(&claim).unwrap_or(Some(now));

@@ -19,7 +19,8 @@ impl Gossip {
         self.member(id).is_some_and(|state| lists(state, feature))
     }
 
-    /// Returns the members of both rings that are not known to support a feature. O(members).
+    /// Returns the members of the current and the next ring that are not known to support a
+    /// feature, except those that the open membership change removes. O(members).
     pub fn unaware_of(&self, feature: &str) -> Vec<NodeId> {
         let members = self.ring_state().map(RingState::needed).unwrap_or_default();
         let unaware = members.into_iter();
@@ -49,7 +50,8 @@ impl Gossip {
     pub fn is_outdated(&self, id: NodeId, generation: u64) -> bool {
         let state = self.peers.get(&id).map(|peer| peer.state.as_ref());
         state.is_some_and(|state| {
-            // A state may arrive in parts, and a node that is refused could not send the rest.
+            // A state may arrive in parts. Refusing a node whose list of features has not arrived
+            // yet would keep it from ever sending that list.
             let has_told = state.value(KEY_FEATURES).is_some();
             has_told && state.generation == generation && self.lacks_required_feature(state)
         })
@@ -62,8 +64,8 @@ impl Gossip {
         Ok(())
     }
 
-    /// Returns whether an outdated node has this address. Any message would make it take this node
-    /// for live, and itself for ready.
+    /// Returns whether an outdated node has this address. Nothing is sent there: after any message,
+    /// that node would count this one as live, and itself as ready.
     pub(super) fn is_address_of_outdated(&self, address: &str) -> bool {
         self.outdated().any(|state| {
             state.profile.address == address && self.is_outdated(state.id, state.generation)

@@ -1,6 +1,9 @@
 //! Removes from gossip the dead nodes that are in no ring, and the tombstones of the keys that this
 //! node has deleted from its gossiped state. A periodic *sweep* does the latter.
 //!
+//! A node's *silence* is the time since its last sign of life. To *collect* deleted keys is to drop
+//! their tombstones.
+//!
 //! A forgotten node leaves no tombstone. Instead, the state of a silent node travels with the length
 //! of its silence. So all nodes forget it at the same moment, those that learned of it late too, and
 //! none accepts it afterwards. A node that was only cut off returns as any new one does.
@@ -26,9 +29,10 @@ pub(super) struct Forgetting {
     swept_at: Timestamp,
     /// The version of this node's state at the last sweep.
     swept_version: u64,
-    /// The start and end of a pause of this process, while messages may be left from it.
+    /// The start and end of a pause of this process, for as long as messages that were queued
+    /// during it may still be unhandled.
     pause: Option<(Timestamp, Timestamp)>,
-    /// Whether a full table was reported in this round.
+    /// Whether this round has reported that the table of nodes is full.
     reported_full: bool,
     /// Addresses of forgotten nodes that may only be cut off, oldest first.
     addresses: VecDeque<String>,
@@ -93,8 +97,8 @@ impl Gossip {
         }
     }
 
-    /// Returns a forgotten address to contact, in as many rounds as a node with peers contacts a
-    /// seed. A cluster with a ring needs none, since its members are never forgotten.
+    /// Returns a forgotten address to contact now and then, with the same probability as a seed. A
+    /// cluster with a ring needs none, since its members are never forgotten.
     pub(super) fn forgotten_address(&mut self) -> Option<String> {
         let count = self.forgetting.addresses.len();
         if count == 0 || self.ring_state.is_some() || !self.chance(seed_chance(self.live_count())) {
@@ -134,7 +138,8 @@ impl Gossip {
         silence.saturating_add(self.margin()) >= self.forgetting.after && !self.in_a_ring(id)
     }
 
-    /// Returns the item that tells a peer for how long a node has been silent, if that matters.
+    /// Returns the key and value, added to a node's state when it is sent, that tell the peer for
+    /// how long that node has been silent. Only a node that may be forgotten needs one.
     pub(super) fn silence_item(&self, id: NodeId) -> Option<(String, Versioned)> {
         let silence = self.silence_since(self.nodes.get(id)?.liveness.alive_at);
         let matters = silence > self.margin() && id != self.local.id && !self.in_a_ring(id);
@@ -144,8 +149,8 @@ impl Gossip {
         })
     }
 
-    /// Records that the clock moves on from `before`. Messages that waited during a pause look
-    /// fresh, but prove life only for its start.
+    /// Records a pause of this process, if the clock has jumped since `before`. Messages that were
+    /// queued during the pause look fresh, but prove only that a node was alive when it began.
     pub(super) fn note_time_since(&mut self, before: Timestamp) {
         let now = self.timestamp();
         if now.since(before) > self.margin() {
@@ -154,7 +159,8 @@ impl Gossip {
         }
     }
 
-    /// Dates back all signs of life, once the messages that waited during a pause are handled.
+    /// Dates all signs of life back to the start of a pause. That happens one interval after its
+    /// end, when the messages that were queued during it have been handled.
     fn end_pause(&mut self) {
         let now = self.timestamp();
         let interval = self.config.interval;
@@ -180,6 +186,7 @@ impl Gossip {
     }
 
     fn forget(&mut self, id: NodeId) {
+        // A node that has announced its stop is not merely cut off, so its address is not kept.
         if let Some(peer) = self.peers.remove(&id)
             && !peer.state.is_stopping()
         {

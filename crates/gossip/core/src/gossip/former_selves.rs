@@ -15,7 +15,8 @@ use crate::NodeState;
 pub struct FormerSelf {
     /// Its id.
     pub member: NodeId,
-    /// Whether it is the only such node, is in the current ring, and has the same configured name.
+    /// Whether the match is certain: no other member matches, this one is in the current ring, and
+    /// both nodes have the same configured name, or none.
     pub is_former_self: bool,
 }
 
@@ -44,8 +45,8 @@ impl Gossip {
         })
     }
 
-    /// Returns whether a node has stopped while it waited beside its former self, and a live node
-    /// has its address now. It is left to be forgotten.
+    /// Returns whether a node went down before it could join in place of its former self, and yet
+    /// another node is live at that address now. Such a node is ignored until it is forgotten.
     #[doc(hidden)]
     pub fn is_superseded(&self, state: &NodeState) -> bool {
         let has_address = |other: &NodeState| other.profile.address == state.profile.address;
@@ -57,10 +58,12 @@ impl Gossip {
                 .any(|other| has_address(other) && self.is_live(other.id))
     }
 
-    /// Returns the member beside which a node may not join. A replacement of a member may, and so
-    /// may one that has not named its member yet.
+    /// Returns the former self that keeps a node from joining, since both would be in the ring. A
+    /// node that asks to replace a member is not kept out.
     pub(super) fn held_by_former_self(&self, state: &NodeState) -> Option<NodeId> {
+        // A replacement names itself as the dead node until it is ready to name the real one.
         let is_granted_alone = |dead: NodeId| dead == state.id || self.in_a_ring(dead);
+        // `held.former_selves` is the switch by which the program turns this rule on.
         let may_be_held = self.held.former_selves
             && state.profile.status.wants_in()
             && !self.in_a_ring(state.id)

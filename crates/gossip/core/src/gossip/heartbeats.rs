@@ -5,7 +5,7 @@
 //!
 //! A *bucket* is a range of the hashes of node ids. A *generation* is the number of one run of a
 //! node. A node may count its heartbeats across restarts, so that a smaller one reveals a stale
-//! data directory.
+//! data directory. The *view* is the states of all nodes as far as this node knows them.
 
 use std::time::Duration;
 
@@ -43,6 +43,7 @@ impl Gossip {
         ours: &[BucketHashes],
         theirs: Option<&HeartbeatBlock>,
     ) -> HeartbeatBlock {
+        // The heartbeats may take half of a message. If that holds all, no bucket is skipped.
         let room = self.config.max_message_bytes / 2 / HEARTBEAT_BYTES;
         let now = self.timestamp();
         let unit = age_unit(self.config.interval);
@@ -115,9 +116,11 @@ impl Gossip {
         }
     }
 
-    /// Checks the heartbeat that a peer has for this node, however old. A heartbeat that the
-    /// present run has not sent was sent by an earlier run with the same generation, since a second
-    /// node at another address would have been refused.
+    /// Checks the heartbeat that a peer has for this node, however old. If this run has sent it,
+    /// the peer has accepted this run.
+    ///
+    /// Otherwise an earlier run has used the same generation, and an event reports that. It cannot
+    /// be a second node at another address, which would have been refused.
     pub(super) fn check_own_heartbeat(&mut self, from: NodeId, number: u16) {
         let own = self.confirmed_heartbeat(self.local.id);
         let ago = (own as u16).wrapping_sub(number);
@@ -162,6 +165,7 @@ impl Gossip {
 
             let heartbeat = liveness.heartbeat.saturating_add(advance.into());
             let made = now.minus(unit * u32::from(beat.age));
+            // The failure detector also learns how old heartbeats usually are when they arrive.
             if let Some(age) = liveness.record_heartbeat(now, heartbeat, made, &self.usual_delay) {
                 self.usual_delay.learn_usual(age, window);
             }
@@ -172,7 +176,8 @@ impl Gossip {
         own
     }
 
-    /// Applies a single heartbeat. Returns whether it was newer.
+    /// Applies a heartbeat that was received in full, not only as its low 16 bits. Its `age` is a
+    /// multiple of `unit`. Returns whether it was newer.
     pub(super) fn apply_heartbeat(
         &mut self,
         id: NodeId,
@@ -244,8 +249,10 @@ impl Gossip {
     }
 
     /// Refuses a node that counts its heartbeats across restarts and returns with a smaller one:
-    /// its data directory is stale, so it has lost acknowledged data too. Its generation is
-    /// refused, and nodes that accepted it are told of the one before.
+    /// its data directory is stale, so it has lost acknowledged data too.
+    ///
+    /// The refused generation is recorded, so that peers that have accepted it are sent the earlier
+    /// one, which this node keeps.
     pub(super) fn refuse_if_stale(
         &mut self,
         id: NodeId,
@@ -275,6 +282,7 @@ impl Gossip {
         })
     }
 
+    /// Returns the number of recent heartbeats from which their usual delay is estimated.
     fn delay_window(&self) -> u32 {
         let nodes = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
         nodes.saturating_mul(SAMPLES_A_NODE)

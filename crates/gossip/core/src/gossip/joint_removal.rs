@@ -5,8 +5,8 @@
 //!
 //! The request travels under the gossiped key [`KEY_JOINT_REMOVAL`]. Each node that sees it
 //! *repeats* it in its own state. It sets that key before it repeats the removals, and gossip
-//! delivers keys in that order. By repeating a removal, a node *fences* the dead one: see
-//! `removal`.
+//! delivers keys in that order. By repeating a removal, a node *fences* the dead one: it accepts no
+//! membership change in progress from that node any more. See `removal`.
 //!
 //! Invariant: a node that knows of such a removal plans no change without its N.
 
@@ -68,6 +68,7 @@ impl Gossip {
         let nodes = nodes | &unfinished.unwrap_or_default();
         let joint = JointRemoval { replicas, nodes };
 
+        // The second key is checked first, so that a failure leaves neither of them set.
         crate::node::check_item(KEY_REMOVE, &removals)?;
         self.set_kv(KEY_JOINT_REMOVAL, joint.to_string())?;
         self.set_kv(KEY_REMOVE, removals)?;
@@ -84,6 +85,7 @@ impl Gossip {
     /// other nodes have fenced the dead ones, so that no vote waits for those.
     pub fn replicas_to_set(&self) -> Option<usize> {
         let joint = self.joint_removal()?;
+        // The dead nodes that all others have fenced, or that the open change removes.
         let given_up = self.given_up();
         let is_fenced = |id: &NodeId| given_up.contains(id) || !self.in_a_ring(*id);
 
@@ -98,6 +100,7 @@ impl Gossip {
         joint.filter(|joint| self.is_unfinished(joint))
     }
 
+    /// Returns whether the program's rules demand this N, and that demand is not cancelled.
     pub(super) fn has_replicas_set(&self, replicas: usize) -> bool {
         (self.rules.replicas)(self) == Some(replicas) && !self.held.replicas
     }

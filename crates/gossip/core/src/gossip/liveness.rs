@@ -61,12 +61,14 @@ impl Gossip {
             row.liveness.record_failure(&limits);
             self.update_liveness(id);
         } else {
+            // The node may be one that is only remembered from before this start.
             self.note_unreachable(id);
         }
     }
 
     /// As [`report_failure`](Self::report_failure), unless the node has answered since the request
-    /// was `sent`. Requests that a partition has swallowed fail seconds after its end.
+    /// was `sent`. A request that was lost in a network partition may time out seconds after the
+    /// partition has healed, and must not mark the node as down again.
     pub fn report_failure_since(&mut self, id: NodeId, sent: Instant, now: Instant) {
         let sent = self.timestamp_of(sent);
         let row = self.nodes.get(id);
@@ -106,6 +108,7 @@ impl Gossip {
         for id in changed {
             self.update_liveness(id);
         }
+        // A ping may bring a sign of life before the node is suspected.
         for id in doubtful {
             self.probe_early(id, live);
         }
@@ -166,7 +169,10 @@ impl Gossip {
         })
     }
 
+    /// Returns the thresholds by which the failure detector judges all peers now.
     fn limits(&self) -> SuspicionLimits {
+        // While this node hears no peer at all, the fault may be its own. So that time is not held
+        // against the peers, up to a limit that grows with signs that this node is slow.
         let silence = self.timestamp().since(self.heard_at);
         let timeout = self.config.interval * (OWN_SILENCE_INTERVALS + self.local_health());
         SuspicionLimits {

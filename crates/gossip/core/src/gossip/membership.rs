@@ -5,7 +5,8 @@
 //! sends it whole, in parts if it exceeds a message. The receiver merges it by
 //! [`RingState::adopt`]. Each node's *mark*, its stage in the change that is in progress (*open*),
 //! travels as one of its gossip keys. A *joint removal* removes dead nodes and sets N in one
-//! change. A *held* request is one that the planner must leave out for now.
+//! change. A *held* request is one that the planner must leave out for now. An *absent* member is
+//! one that the program wants changes to go on without.
 //!
 //! Invariant: a gossiped stage counts only for the exact change that its node has saved. It is
 //! withdrawn when that change loses, and ignored for a *namesake*: another change with the same id,
@@ -74,9 +75,11 @@ impl Gossip {
     pub fn proposal(&self) -> Option<Change> {
         let me = self.local.id;
         let change = self.with_planner_of_present(|planner| {
+            // `held_removals` must wait, since they would cost a partition most of its owners.
             let planned = planner.change_keeping(me, &self.held_removals(planner.remove));
             self.with_replicas(&planner, me, planned)
         })?;
+        // A removed member that waits for a replacement gets no change of its own.
         let change = change.filter(|change| !self.only_closes_vacancies(change))?;
 
         // A joint removal must set its N and remove all of its nodes in the same change.
@@ -94,7 +97,8 @@ impl Gossip {
         self.with_planner_of_present(|planner| planner.proposer()) == Some(Some(self.local.id))
     }
 
-    /// An absent member may still gossip, but the others must not leave the proposal to it.
+    /// As `with_planner`, but absent members count as down. Such a member may still gossip, but the
+    /// others must not wait for it to propose.
     fn with_planner_of_present<R>(&self, look: impl FnOnce(ChangePlanner<'_>) -> R) -> Option<R> {
         self.with_planner(|planner| {
             let mut candidates = planner.candidates.to_vec();
@@ -119,6 +123,8 @@ impl Gossip {
         planned: Option<Change>,
     ) -> Option<Change> {
         let current = &planner.ring_state.current;
+        // The N of a joint removal comes first, then that of an operator, and last the automatic
+        // growth of N with the number of members.
         let ordered = (self.rules.replicas)(self).filter(|_| !self.held.replicas);
         let coming = planned.as_ref().map_or(current, |change| &change.target);
         let ordered = self.replicas_of_removal().or(ordered);
@@ -160,6 +166,7 @@ impl Gossip {
             .with_planner(|planner| planner.pending())
             .unwrap_or_default();
         for request in &mut pending {
+            // The planner does not know why a request is held, so that reason takes precedence.
             request.waits_for = self.hold_of(request).or(request.waits_for);
 
             let removed = match request.wish {
@@ -191,7 +198,8 @@ impl Gossip {
         dead
     }
 
-    /// Returns whether a member that was not heard from since the start may be live all the same.
+    /// Returns whether a member that was not heard from may be live all the same, since this node
+    /// has only just started.
     fn may_be_met(&self, id: NodeId) -> bool {
         let running = self.now.saturating_duration_since(self.began);
         let is_early = running < self.config.interval * MEETING_ROUNDS;
@@ -228,6 +236,8 @@ impl Gossip {
         Some(change(&remove)?.1?.target)
     }
 
+    /// Returns the nodes as the planner is to see them, which is how requests are held: a member
+    /// that may not leave yet is shown as `Up`, and a node that may not join yet as down.
     fn candidates(&self) -> Vec<Candidate> {
         let held_leaves = self.held_leaves();
         let candidate = |state: &NodeState| Candidate {
@@ -241,6 +251,8 @@ impl Gossip {
                 && self.held_by_former_self(state).is_none(),
             replaces: state.replaces(),
         };
+        // A node that went down before it joined, and whose address a live node has taken over, is
+        // left out.
         let is_present =
             |state: &&NodeState| !(self.held.former_selves && self.is_superseded(state));
         let states = self.members().filter(is_present);
@@ -277,6 +289,8 @@ impl Gossip {
     /// # Errors
     /// [`Error::ChangeNotOpen`] if another change or none is open.
     pub fn finish(&mut self, change: ChangeId) -> Result<()> {
+        // The dead nodes that this change has stopped waiting for. Their removal must stay granted
+        // in the new ring.
         let not_awaited = self.not_awaited();
         let ring_state = self
             .ring_state

@@ -3,7 +3,8 @@
 //!
 //! A *generation* is the number of one run of a node, and a *heartbeat* a counter that it raises in
 //! each gossip round. A node whose numbers have gone back is refused. A remembered node is *unmet*
-//! until it is heard from in this run.
+//! until it is heard from in this run. A peer has *accepted* this node once its gossip shows that
+//! it knows the present generation, and so has not refused it.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -85,8 +86,10 @@ impl Gossip {
     }
 
     /// Returns whether the reachable members of the rings have accepted the present generation of
-    /// this node, except those to be removed. In a large cluster, some of them are enough. Until
-    /// then, another member may know that this node has continued elsewhere. O(members).
+    /// this node, except those to be removed. In a large cluster, some of them are enough.
+    ///
+    /// Until then, this node may be running on a stale copy of its data directory, which only
+    /// another member can tell. O(members).
     pub fn is_accepted(&self) -> bool {
         let mut accepted = 0;
         let mut waiting = 0;

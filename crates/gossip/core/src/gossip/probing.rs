@@ -5,6 +5,9 @@
 //! to do so. It counts as down only if none of them gets a response within
 //! [`Config::probe_timeout`](crate::Config::probe_timeout). That timeout grows with each sign that
 //! this node itself is the slow one: a late round, or a suspected node that others can reach.
+//!
+//! In the messages, `Probe` asks a node to ping a third one, and `Vouch` is the *indirect ack* that
+//! reports its response.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -22,7 +25,10 @@ pub(super) struct Probing {
     suspects: BTreeMap<NodeId, Timestamp>,
     /// Ping requests of other nodes that are not answered yet.
     ping_requests: VecDeque<PingRequester>,
+    /// The messages to send besides those of rounds and responses. Other modules queue theirs here
+    /// too.
     outgoing: VecDeque<Outgoing>,
+    /// Number of suspected nodes whose probes began in this round.
     begun_this_round: usize,
     /// Local health multiplier: 0 is healthy, the greatest value is [`LOCAL_HEALTH_MAX`].
     local_health: u32,
@@ -123,7 +129,8 @@ impl Gossip {
                 header: self.header(),
                 target: id,
             };
-            // One more is drawn, since the suspected node may be among them.
+            // The helpers are live peers. One more is drawn, since the suspected node may be among
+            // them.
             for helper in self.random_peers(true, self.config.probe_helpers + 1) {
                 if helper != id {
                     self.send_to(helper, Message::Probe(target.clone()));
@@ -215,6 +222,7 @@ impl Gossip {
         {
             return;
         }
+        // The target has only just responded, so its heartbeat has the age 0.
         self.apply_heartbeat(target, generation, heartbeat, 0, Duration::ZERO);
         if let Some(row) = self.nodes.get_mut(target) {
             row.liveness.record_indirect_ack(now);

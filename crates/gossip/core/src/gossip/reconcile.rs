@@ -54,7 +54,8 @@ impl Gossip {
         deltas
     }
 
-    /// Applies a delta, if it is newer and leaves no gap.
+    /// Applies a delta, if it is newer and leaves no gap. The age of its heartbeat is a multiple of
+    /// `unit`.
     pub(super) fn apply(&mut self, delta: Delta, unit: Duration) {
         if delta.id == self.local.id {
             return self.apply_to_self(delta);
@@ -103,6 +104,8 @@ impl Gossip {
         if met.is_none() && remembered() > Some(generation) {
             return;
         }
+        // The sender adds for how long the node has been silent, so that one that is about to be
+        // forgotten everywhere does not enter the table again.
         let silence = take_silence(&mut kv);
         if met.is_none() && self.is_as_good_as_forgotten(id, silence) {
             return;
@@ -113,13 +116,15 @@ impl Gossip {
             (Some(generation), profile) if generation == delta.generation => {
                 self.update(delta.id, since, upto, profile, kv);
             }
-            // An earlier generation replaces a later one only if that has a stale data directory.
+            // An earlier generation replaces a later one only if that has a stale data directory,
+            // which shows in a smaller heartbeat.
             (Some(known), _)
                 if known > generation
                     && !is_stale(self.confirmed_heartbeat(id), delta.heartbeat) =>
             {
                 return;
             }
+            // The new generation is refused if its own heartbeat has gone back.
             (Some(_), _)
                 if self
                     .refuse_if_stale(id, generation, delta.heartbeat)
@@ -138,7 +143,8 @@ impl Gossip {
                 };
                 state.drop_collected();
 
-                // A node that has been silent for the whole grace time gets no second one here.
+                // A heartbeat older than `grace` is no sign of life, so a node that has long been
+                // silent does not begin as live here.
                 let now = self.timestamp();
                 let made = made_at(now, delta.age, unit);
                 let made = made.filter(|made| now.since(*made) <= self.config.grace);
@@ -193,8 +199,9 @@ impl Gossip {
 
         let state = self.member(id)?;
         let with_profile = since == 0 || state.profile_version > since;
-        // The collection of deleted keys is sent first, whatever its version. The receiver may need
-        // the room that it frees for the other keys.
+        // A *collection* replaces the tombstones of deleted keys by a list of the keys that remain.
+        // It is sent first, out of the order of versions: the receiver holds a limited number of
+        // keys, and may need the room that it frees.
         let collection = state.kv.get_key_value(KEY_COLLECTED);
         let collection = collection.filter(|(_, entry)| entry.version > since);
         let collection = collection.map(|(key, entry)| (key.clone(), entry.clone()));
@@ -276,6 +283,7 @@ impl Gossip {
             peer.learned = learned;
             self.push(Event::StateChanged(id));
         }
+        // The new keys may announce a stop or list the node's features, which can mark it as down.
         self.review_exclusion(id);
     }
 
@@ -285,6 +293,7 @@ impl Gossip {
         let generation = state.generation;
         let before = self.nodes.get(id).map(|row| row.liveness);
         let was_live = before.is_some_and(|before| before.live);
+        // A node that is about to stop, or is of too old a release, counts as down.
         liveness.excluded = self.is_excluded(&state);
         liveness.live &= !liveness.excluded;
         if before.is_none() && !self.make_room_for(id, liveness.live) {
@@ -320,7 +329,8 @@ impl Gossip {
         }
     }
 
-    /// Returns whether another address uses the id, and reports that.
+    /// Returns whether another address uses the id, and reports that. A later generation at a new
+    /// address is the same node after a move, unless it was just heard from at the old one.
     fn has_duplicate_id(&mut self, id: NodeId, generation: u64, profile: &Profile) -> bool {
         let Some(known) = self.peers.get(&id).map(|peer| peer.state.as_ref()) else {
             return false;

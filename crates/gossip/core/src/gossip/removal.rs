@@ -130,8 +130,10 @@ impl Gossip {
     }
 
     /// Returns those of the removals `asked` for that must wait, since data would lose the majority
-    /// of owners that it needs. Each was allowed where it was requested, but without knowledge of the
-    /// others. As for the majority, those of the highest ids go first.
+    /// of owners that it needs.
+    ///
+    /// Each was allowed where it was requested, but without knowledge of the others. Those of the
+    /// highest ids are granted first, as under the rule for the majority of members.
     pub(super) fn held_removals(&self, asked: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let mut decided = self.gone();
         decided.extend(self.open_change().iter().flat_map(|open| &open.removing));
@@ -152,11 +154,13 @@ impl Gossip {
         held
     }
 
-    /// Returns the rings in which data could lose the majority of owners that it needs with `lost`.
+    /// Returns the rings in which to check that each partition keeps most of its owners without the
+    /// `lost` nodes. There are none if no data needs such a majority.
     fn guarded_rings(&self, lost: &BTreeSet<NodeId>) -> Vec<PartitionRing> {
         let Some(ring_state) = &self.ring_state else {
             return Vec::new();
         };
+        // One node alone is never most of two or more owners.
         let is_harmless = lost.len() < 2
             && ring_state
                 .current
@@ -184,7 +188,7 @@ impl Gossip {
 
     /// Returns the nodes whose removal was requested, as far as this node knows.
     pub fn removals(&self) -> BTreeSet<NodeId> {
-        // Without a ring, the key is the program's.
+        // Without a ring there are no removals, and the program may use the key for its own ends.
         let requests = self.ring_state.as_ref().and(self.local.value(KEY_REMOVE));
         Removals::of(requests).asked
     }
@@ -218,7 +222,8 @@ impl Gossip {
             return BTreeSet::new();
         };
 
-        // Find the removals that every remaining node repeats, apart from an absent minority.
+        // Find the removals that every remaining node repeats. The *absent* nodes, which the
+        // program wants the change to go on without, need not, as long as a majority remains.
         let mut needed = ring_state.needed();
         let absent = self.absent();
         if ring_state
@@ -256,7 +261,7 @@ impl Gossip {
     }
 
     /// Repeats the removal requests of the other nodes, and drops those that are done. A node that
-    /// was forgotten while it entered a ring is removed from it again.
+    /// was marked as having left while a change added it to a ring gets a request too.
     pub(super) fn relay_removals(&mut self) {
         if self.ring_state.is_none() {
             return;
@@ -271,7 +276,8 @@ impl Gossip {
             removals.unconditional.append(&mut theirs.unconditional);
         }
 
-        // The sender of a joint removal may have failed before its second key was through.
+        // A *joint removal* also sets N. It is gossiped under a key of its own first, and its
+        // sender may have failed before its `KEY_REMOVE` had spread.
         removals.asked.extend(
             self.joint_removal()
                 .into_iter()
@@ -286,7 +292,8 @@ impl Gossip {
             let _ = self.local.set(KEY_REMOVE.to_owned(), removals.to_string());
         }
 
-        // A node that was removed while it left is in the `removing` of no change.
+        // A request that is dropped here is done, so its node has left. Finishing a change does not
+        // record that for a node that was leaving by itself, since `removing` does not list it.
         for id in &own.asked - &removals.asked {
             if id != self.local.id {
                 self.mark_left(id, self.config.left_lifetime);
@@ -352,7 +359,8 @@ struct Removals {
 }
 
 impl Removals {
-    /// An invalid list of a peer counts as empty.
+    /// Parses a value of `KEY_REMOVE`, in which an id that is listed twice is unconditional. An
+    /// invalid list of a peer counts as empty.
     fn of(value: Option<&str>) -> Self {
         let value = value.unwrap_or_default();
         let Ok(asked) = parse_ids(value) else {

@@ -52,6 +52,8 @@ impl Gossip {
         self.forget_expired_left();
         self.update_all_liveness();
         self.forget_expired();
+        // A silent node is one that the program has told to receive only. A removed one sends
+        // nothing either.
         if self.is_removed || self.silent {
             return Vec::new();
         }
@@ -67,6 +69,7 @@ impl Gossip {
         if let Some(address) = self.forgotten_address() {
             outgoing.push(self.syn_to_seed(address));
         }
+        // A node of too old a release gets no gossip, or it would take itself for ready.
         outgoing.retain(|outgoing| !self.is_address_of_outdated(&outgoing.to));
         outgoing
     }
@@ -79,6 +82,7 @@ impl Gossip {
         if self.is_removed || self.silent {
             return Vec::new();
         }
+        // A node that stops and knows no live peer tells the last one that has received its state.
         if let Some(receiver) = self.sole_receiver_of_stop() {
             return self.syns(vec![receiver.clone()]);
         }
@@ -149,8 +153,9 @@ impl Gossip {
         }
     }
 
-    /// Contacts the latest unknown sender, unless its exchange has made it known. If it refused the
-    /// response, this node can learn that only as the answer to a message of its own.
+    /// Contacts the latest unknown sender, unless its exchange has made it known. It may have
+    /// refused this node's response, and only an exchange that this node starts brings such a
+    /// refusal back.
     fn syn_to_unknown_sender(&mut self) -> Vec<Outgoing> {
         let sender = self.unknown_sender.take();
         let unknown = sender.filter(|(id, address)| self.address_of(*id) != Some(address.as_str()));
@@ -218,6 +223,7 @@ impl Gossip {
     }
 
     fn syn(&mut self) -> Syn {
+        // The nodes are hashed in groups, so that peers send details only for groups that differ.
         let buckets = Buckets::for_nodes(self.nodes.len());
         let sums = self.bucket_hashes(buckets);
         Syn {
