@@ -95,7 +95,8 @@ impl Range {
         }
     }
 
-    /// The hints of keys with these tokens, and of slices whose number has the same first bytes.
+    /// Returns the range of the key hints with these tokens. It may also contain unrelated slice
+    /// hints, whose 2-byte numbers sort among the tokens, and which the caller must skip.
     pub(crate) fn within(target: NodeId, tokens: TokenRange) -> Self {
         // An encoded object key begins with its token, so key hints sort by target and then by
         // token.

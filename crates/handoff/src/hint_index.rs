@@ -36,11 +36,12 @@ pub(crate) struct HintIndex {
 
 #[derive(Debug, Default)]
 struct TargetIndex {
-    /// Keys with a hint of their own. A hint whose batch failed is counted until all hints are
-    /// delivered.
+    /// Number of keys with a hint of their own. A hint is counted before it is written, so one
+    /// whose write has failed stays counted until a pass finds no hints left.
     hints: u64,
-    /// Upper bound of `hints`: while it is 0, no look-up is needed. A pass over the hints does
-    /// not correct it, because hints may be on their way to the engine.
+    /// Upper bound of `hints`: while it is 0, no key hint needs to be looked up in the engine.
+    /// Unlike `hints`, no pass resets it, since a pass misses the hints that are still being
+    /// written.
     hints_upper_bound: u64,
     slices: BTreeMap<Slice, HeldSlice>,
     /// No hint is older than this.

@@ -108,10 +108,11 @@ impl HintLog {
     ///
     /// Wake the delivery afterwards; [`take_marked`](Self::take_marked) returns the targets.
     pub fn mark(&self, batch: &mut Batch, key: &ObjectKey, target: NodeId, now_ms: u64) {
-        // If the look-up fails, the key is counted twice.
+        // A failed look-up counts as no hint. At worst the index then counts the key twice.
         let known = self.hint_of(key, target).ok().flatten();
         let (stored, since_ms) = match known {
-            // Written again: a deletion that failed may still be on the disk.
+            // An existing hint is written again, since a deletion of it that was reported as failed
+            // may still have reached the disk.
             Some(since_ms) => (hint::encode(target, key), since_ms),
             None => {
                 let slice = Slice::of(key.token());
@@ -270,7 +271,9 @@ impl HintLog {
                 .batch()
                 .delete(&Family::HINTS, hint::encode(target, key));
 
-            // The state goes too, unless this node keeps the key or holds it for another node.
+            // The state goes too, unless this node keeps the key or holds it for another node. If a
+            // slice hint holds it, `defer_to_slice_hints` leaves the deletion to the delivery of
+            // that.
             let is_last = !keeps(key)
                 && !self.is_marked_except(key, Some(target))?
                 && !self.index.defer_to_slice_hints(key.token(), target);

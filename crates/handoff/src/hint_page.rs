@@ -233,7 +233,8 @@ impl HintLog {
         loop {
             if after.is_none() {
                 self.index.begin_slice(target, slice);
-                // Every write that was marked before this point is now visible to the scan.
+                // This waits for the writes in progress, so that the scan sees every write that was
+                // marked before the pass through the slice began.
                 self.store.barrier();
             }
 

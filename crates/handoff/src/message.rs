@@ -2,7 +2,7 @@
 //!
 //! Hinted handoff, the transfer of partitions and the collection of tombstones use them. An
 //! *object* is a key with its *state*: all its siblings, and their causal context. To *join* states
-//! is to merge them.
+//! is to merge them. An *owner* of a key is one of its replicas.
 
 use std::iter;
 
@@ -39,6 +39,7 @@ impl Entry {
     /// of its own; joined in any order they give the whole state. O(entries + values) for each
     /// part.
     pub fn parts(&self) -> impl Iterator<Item = Self> + Send + '_ {
+        // `sent` is the causal context of the parts so far, and each part continues after it.
         let mut sent = State::new().context().clone();
         iter::from_fn(move || {
             let size = |value: &Value| value.body.as_ref().map_or(0, |body| body.len());

@@ -2,7 +2,8 @@
 //! everything.
 //!
 //! A *source* is a node from which a partition is copied, and a *page* is the batch of objects that
-//! one request returns.
+//! one request returns. An *optional* source is a near node that is read first, so that the far
+//! ones need to send only what it lacked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;

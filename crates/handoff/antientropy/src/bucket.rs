@@ -19,7 +19,8 @@ pub(crate) const BUCKETS: usize = 1 << BUCKET_BITS;
 /// A bucket has at most 4,096 leaves: 16 Mi in all, 256 MiB.
 pub(crate) const LEAF_BITS_MAX: u8 = 12;
 
-/// Desired number of keys a leaf: their hashes then cost as much to send as one level of leaves.
+/// Desired number of keys in a leaf. Sending their hashes then costs as much as sending a further
+/// level of the tree would.
 const KEYS_PER_LEAF: u64 = 8;
 
 /// The XOR of hashes, updated by many threads at once.
@@ -110,8 +111,7 @@ impl Bucket {
             return false;
         }
         let before = self.keys.fetch_add(keys, Ordering::Relaxed);
-        // The least size of the leaves is not known here. Assuming 0 may ask for a needless resize,
-        // but misses none.
+        // The `floor` is not known here. Assuming 0 may ask for a needless resize, but misses none.
         !is_unfit(leaves.bits, before, 0) && is_unfit(leaves.bits, before + keys, 0)
     }
 

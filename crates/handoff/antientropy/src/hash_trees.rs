@@ -39,7 +39,7 @@ pub struct HashTrees {
     resize_needed: AtomicBool,
     /// Where the next search for such a bucket begins.
     resize_from: AtomicUsize,
-    /// Least number of leaf bits of every bucket, so that partitions end between leaves.
+    /// Every bucket has at least 2^`floor` leaves, so that no leaf spans two partitions.
     floor: AtomicU8,
     /// Held by a [`Rebuild`](crate::Rebuild): only one runs at a time.
     pub(crate) rebuilding: Mutex<()>,

@@ -6,7 +6,7 @@ use dynamokv_ring::{Token, TokenRange};
 
 use crate::{Error, Result};
 
-/// A set of tokens, as ranges that are ascending and do not overlap or touch.
+/// A set of tokens, as ranges that are ascending and do not overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ranges(Vec<TokenRange>);
 

@@ -1,5 +1,8 @@
 //! The descent of two replicas' Merkle trees: narrows partitions that differ down to the small
 //! token ranges whose keys must be listed and compared one by one.
+//!
+//! A subtree is named by a `Prefix`, the leading bits of the hashes (*tokens*) of its keys. A
+//! `Parent` asks for the hashes of the smaller subtrees within one, and `Sums` is the answer.
 
 use alloc::vec::Vec;
 use dynamokv_ring::TokenRange;
@@ -56,6 +59,7 @@ impl TreeDiff {
         while parents.len() < PARENTS_MAX >> STEP_BITS
             && let Some(prefix) = self.open.pop()
         {
+            // No prefix longer than those of this node's leaves has a hash.
             let finest = trees.finest(prefix.first());
             let split = (prefix.length() + STEP_BITS).min(finest);
             match Parent::new(prefix, split) {

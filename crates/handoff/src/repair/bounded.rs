@@ -1,15 +1,16 @@
 //! Decodes the requests that other nodes send as bytes, within a limit of fields.
 //!
-//! Two bytes can decode to a list element of a hundred. A gRPC server checks the lists of a request
-//! by its descriptor, but these requests have none. So prost reads them from a buffer that ends
-//! after a number of reads. Each element of a list takes at least one, at any depth.
+//! Two bytes on the wire can decode to a list element that takes a hundred bytes of memory. A gRPC
+//! server limits the lists of a request by its protobuf descriptor, but these requests have none.
+//! So prost reads them from a buffer that ends after a number of reads. Each element of a list
+//! takes at least one read, at any depth.
 
 use bytes::{Buf, Bytes};
 use dynamokv_coordinator::ReplicaError;
 use prost::Message;
 
-/// A key, a length and a number take one read each. The largest request has at most 8 for each of
-/// 65,536 partitions.
+/// The tag of a field, a length and a number take one read each. The largest request has at most 8
+/// reads for each of 65,536 partitions.
 const READS_MAX: usize = 9 << 16;
 
 const VARINT_BYTES_MAX: usize = 10;

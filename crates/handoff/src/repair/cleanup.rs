@@ -50,6 +50,8 @@ pub(super) async fn run(repair: &Repair) -> ! {
             tokio::select! {
                 biased;
                 () = changed => {}
+                // Another task has found data that this node does not own, so the pass is due
+                // again.
                 () = repair.hints.unowned() => done_for = None,
             }
         } else if let Err(error) = cleanup.pass(&view).await {
@@ -84,6 +86,7 @@ impl<'a> Cleanup<'a> {
         let status = repair.status(Task::Cleanup);
         let ring = view.current.as_ref();
 
+        // `stores` is true for an owner in the current or the next ring.
         let unowned = ring
             .partition_ids()
             .filter(|id| !view.stores(repair.me, ring.range_of(*id).first));
@@ -109,7 +112,8 @@ impl<'a> Cleanup<'a> {
         }
         outcome?;
 
-        // An object that has failed may have gone another way, or be owned again.
+        // The pass is complete, so the recorded failures are obsolete. Their objects may have been
+        // delivered as hints, or be owned again.
         *retries.lock() = Retries::new(status, PAUSES);
         Ok(())
     }
@@ -158,6 +162,7 @@ async fn clean_up_range(
                 unowned.push(Entry { key, state });
             }
         }
+        // The owners that get writes: during a membership change, those of both rings.
         let owners = |token| view.write_sets(token).concat();
         // After a failure the next pages may still contain objects whose owners can be reached.
         let accepted = Handover::new(repair, &view)

@@ -19,12 +19,19 @@ type Sent<'a, T> = BoxFuture<'a, Result<T, ReplicaError>>;
 
 /// The methods of [`Coordinator`], [`Membership`] and [`ReplicaTransport`] that repair uses.
 pub(super) trait Cluster: Send + Sync {
+    /// Returns the cluster as this node sees it now: the rings and the live nodes.
     fn view(&self) -> Arc<View>;
+    /// Returns the view, and a guard for which the next stage of a membership change waits.
     fn begin(&self) -> (DrainGuard, Arc<View>);
+    /// Returns when bytes last moved in a long call to a node.
     fn last_progress(&self, with: NodeId) -> Option<Instant>;
+    /// Returns whether a node may have lost writes, and is copying them back.
     fn is_recovering(&self, node: NodeId) -> bool;
+    /// Returns whether requests prefer other nodes to this one, although it may be live.
     fn is_avoided(&self, node: NodeId) -> bool;
+    /// Checks that this node's copy of a partition lacks no acknowledged write.
     fn check_complete(&self, view: &View, partition: PartitionId) -> Result<(), ReplicaError>;
+    /// Tells the failure detector the outcome of a call. `end` is its deadline.
     fn report(&self, node: NodeId, result: Result<(), ReplicaError>, asked: Instant, end: Instant);
     fn write_quorum(&self, view: &View) -> usize;
     fn write(&self, to: NodeId, write: ReplicaWrite, timeout: Duration) -> Sent<'_, ()>;

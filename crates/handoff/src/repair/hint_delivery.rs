@@ -33,7 +33,7 @@ use crate::{Backoff, Delivered, Delivery, DeliveryJob, HintPage, PageLimits};
 /// shorter.
 const AGES_EVERY_MAX: Duration = Duration::from_secs(60);
 
-/// Stands for all hints of a target, in place of a key.
+/// The name under which the failure of a whole batch is recorded, in place of a key.
 const ALL: &str = "none can be delivered";
 
 /// Returns why a delivery has failed, for a problem that names the target already.
@@ -126,7 +126,8 @@ async fn keep_delivering(repair: &Repair) -> ! {
 }
 
 /// Returns the targets that can be served: live ones, those that are in no ring any more, and those
-/// with expired hints. Hints of the latter two go to the owners.
+/// with expired hints. Hints of the latter two go to the owners. A node that has left the ring
+/// serves all targets, if there are enough fallbacks to take its hints.
 fn reachable(repair: &Repair) -> Vec<NodeId> {
     let view = repair.cluster.view();
     let serves = |target: &NodeId| {
@@ -168,19 +169,21 @@ async fn deliver(
         held_before_ms: None,
     };
 
-    // The wait comes first, since a membership change waits for the guard.
+    // Wait for the rate limit before taking the guard, which would hold up a membership change.
     repair.pace.step(0, bytes).await;
 
     let (guard, view) = repair.cluster.begin();
     let mut handover = Handover::new(repair, &view);
     if handover.uses_fallbacks() && handover.away.contains(&target) {
-        // All owners get the entry too, since the fallback may be the holder of its other copy.
+        // This node has left the ring and cannot wait for the target, so a fallback takes the hint.
+        // All owners get the entry too: the fallback may already hold the write's other copy, and
+        // the two copies would become one.
         let owners = |token| view.write_owners(token);
         return deliver_page(repair, &handover, retries, &job, &limits, owners).await;
     }
 
-    // A node in `away` gets a hint in place of the data. For the target, that would only be the
-    // hint that is being delivered.
+    // For a node in `away`, which is down or avoided, a handover stores a hint instead of sending
+    // the data. For the target, that would only be the hint that is being delivered.
     handover.away.remove(&target);
     let is_member = view.has_member(target);
     if !is_member || view.live.contains(&target) {
@@ -188,6 +191,8 @@ async fn deliver(
             Some(_) => repair.host.removals(),
             None => BTreeSet::new(),
         };
+        // Usually the target alone is the recipient. The nodes that gain the key by a membership
+        // change get it too, and all owners do if the target no longer owns it.
         let recipients = |token| without_gone(view.hint_recipients(target, token), target, &gone);
         let delivered = deliver_page(repair, &handover, retries, &job, &limits, recipients).await;
         let taken = |delivered: &Delivered| delivered.released > 0 || delivered.left == 0;
@@ -207,6 +212,7 @@ async fn deliver(
     let write_quorum = repair.cluster.write_quorum(&view);
     let others = |token| others(&view, target, token, write_quorum);
     let mut handover = Handover::new(repair, &view);
+    // The hint is deleted only if these owners really get the data, so none is given a new hint.
     handover.away.clear();
     deliver_page(repair, &handover, retries, &job, &limits, others).await
 }
@@ -221,6 +227,7 @@ async fn deliver_page(
 ) -> Result<Delivered, Error> {
     let hints = &repair.hints;
     let HintPage { page, pending } = hints.batch(job, limits)?;
+    // Damaged records cannot be sent. They are replaced by the owners' copies, for a later pass.
     damage::replace(repair, handover.view, pending.damaged_keys()).await?;
     let keeps = |key: &ObjectKey| repair.cluster.view().stores(repair.me, key.token());
     if planted::is("hint-lost-before-ack") {
@@ -232,7 +239,8 @@ async fn deliver_page(
     let delivered = hints.acknowledge(pending, &accepted, keeps)?;
 
     // The pass over a slice keeps the keys that this node owns, or that another slice holds. The
-    // cleanup has left those to this task, and nothing else would look at them again.
+    // cleanup has left those to this task, and nothing else would look at them again. So the
+    // cleanup is woken after the last slice.
     if had_slices && hints.slices(job.target) == 0 {
         tracing::debug!("last slice of hints delivered");
         hints.unowned_found();

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::{Repair, Request};
 use crate::{HintRequest, Page, PageLimits};
 
-/// After this time the holders deliver by themselves, and further pages would only cross twice.
+/// After this time the holders deliver by themselves, so a further page would be sent twice.
 const FETCHING_MAX: Duration = Duration::from_secs(5);
 /// Greatest number of holders that are asked at the same time.
 const HOLDERS_AT_ONCE: usize = 8;
@@ -31,7 +31,8 @@ pub(super) async fn run(repair: &Repair) {
         return;
     }
 
-    // The copies of any other node may be too old to hand over, which only that node can tell.
+    // Only members are asked. The copies on a node outside the ring may be too old to hand over,
+    // which only that node can tell.
     let members = view.current.members().iter().map(|member| member.id);
     let holders = Vec::from_iter(members.filter(|id| *id != repair.me && view.live.contains(id)));
 

@@ -31,8 +31,8 @@ pub struct ItemScan {
     pub limit: usize,
     /// States that the sender has, so that they need not be sent.
     pub known: Vec<StateHash>,
-    /// Whether an incomplete copy of the receiver helps too: the sender repairs its own, or asks
-    /// the receiver as a fallback.
+    /// Whether the receiver's copy is of use even if it is incomplete. That is so if the sender is
+    /// repairing its own copy, or asks the receiver as a fallback.
     pub repair: bool,
 }
 
@@ -120,9 +120,11 @@ pub fn scan_for_repair(
     // A sender with the same ring knows that this node is no owner, and takes it for a fallback.
     let is_fallback = fence.number == view.fence.number && !ring.owns(view.me, partition);
     if !is_fallback {
+        // An owner answers under the rules of anti-entropy, mainly that it has lost no writes.
         check_may_answer(view, ring.range_of(partition), is_recovering)?;
     } else if view.stores(view.me, token) {
-        // Only owners are refilled, so any other fallback would refuse for ever.
+        // A future owner refuses while it may have lost writes. Any other fallback skips this
+        // check: only owners get lost writes back, so it would refuse for ever.
         view.check_recovered(partition)?;
     }
 

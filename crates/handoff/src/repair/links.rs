@@ -53,7 +53,8 @@ impl Links {
         (usual >> halvings).max(usual.min(PAGE_BYTES_MIN))
     }
 
-    /// Notes how long a call has taken, whether it has succeeded or not.
+    /// Makes the pages smaller if a call has taken its whole timeout, whether it has succeeded or
+    /// not.
     pub(super) fn note_call(&self, with: NodeId, took: Duration, timeout: Duration) {
         if took >= timeout {
             let narrow = |halvings: u32| HALVINGS_MAX.min(halvings + HALVINGS_STEP);
@@ -61,7 +62,8 @@ impl Links {
         }
     }
 
-    /// Notes how long a page of data has taken. The calls without data are quick on any link.
+    /// Makes the pages larger again if one has crossed quickly. Only calls with data count, since
+    /// the others are quick on any link.
     pub(super) fn note_page(&self, with: NodeId, took: Duration, timeout: Duration) {
         if took <= timeout / QUICK_SHARE {
             self.update(with, |link| link.halvings = link.halvings.saturating_sub(1));

@@ -81,6 +81,7 @@ fn requests(target: NodeId) -> Vec<Request> {
             asker: Some(target),
         }),
         Request::ExchangeTrees(ExchangeRequest::Push(Vec::from_iter(entry("pushed", 1)))),
+        // A hash request that compares no partitions: the protobuf field 30, empty.
         Request::Ask(bytes::Bytes::from_static(b"\xf2\x01\x00")),
     ];
     requests.extend(

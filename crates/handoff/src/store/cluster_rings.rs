@@ -62,7 +62,9 @@ impl ClusterRings {
             .ring_state()
             .map_or(0, |ring_state| ring_state.current.number);
         // The open change has the next number. The *fence* below tells replicas which changes this
-        // node knows, and `required` is the least that it accepts from other senders.
+        // node knows, and `required` is the least that it accepts from other senders. The *lag* of
+        // a stage is how many of two steps it has yet to take: writing to the next ring, and
+        // reading from it. Senders that are one stage behind this node are still accepted.
         let lagging = |stage: Stage| Fence::lagging(number + 1, stage.lag());
 
         View {

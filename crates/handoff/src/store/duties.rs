@@ -33,6 +33,8 @@ impl ChangeHost for Duties {
     }
 
     async fn drain(&self) {
+        // Each `route` begins a new phase, so this waits for the requests that began before the
+        // last.
         self.drain.ended_before(self.routing.view().phase).await;
     }
 

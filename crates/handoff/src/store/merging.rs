@@ -46,7 +46,8 @@ impl<T: Transport> Store<T> {
         key: impl AsRef<[u8]>,
         change: impl FnOnce(&mut V),
     ) -> Result<V, Error> {
-        // A value that this read misses is not replaced: it stays as a sibling.
+        // The read goes on even if no owner answers. That is safe: a value that it misses is not
+        // replaced, but stays as a sibling.
         let read = self
             .read_from(self.key(key.as_ref())?, Degrade::Always)
             .await?;

@@ -238,7 +238,8 @@ fn open(engine: Arc<dyn Engine>, trees: Trees) -> Result<Arc<ObjectStore>, Error
     let id = ObjectStore::owner(engine.as_ref())?.unwrap_or_else(random);
     let objects = ObjectStore::open_observed(engine, StoreOptions::new(id, random()), trees)?;
 
-    // With this, a forwarded write can be retried at a second owner and still be one value.
+    // *Marks* let a write replace one that it has not seen. With them, a forwarded write can be
+    // retried at a second owner and still be one value.
     objects.begin_marks()?;
     Ok(objects)
 }

@@ -116,6 +116,8 @@ impl Membership for Routing {
         });
     }
 
+    /// A peer has refused a request since this node's view, named by `stale`, is outdated. This
+    /// gossips at once, and waits for a newer one.
     async fn catch_up(&self, _with: NodeId, stale: Fence) {
         self.gossip.gossip_now();
         self.until(|view| view.fence != stale).await;

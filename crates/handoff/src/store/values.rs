@@ -83,7 +83,8 @@ impl<T: Transport> Store<T> {
 
     /// Returns the key of a request, if this node may begin one.
     pub(super) fn key(&self, key: &[u8]) -> Result<ObjectKey, dynamokv_coordinator::Error> {
-        // A change waits only for the requests of members.
+        // A membership change waits only for the requests of members, so no other node may begin
+        // one. A node that leaves stops once writes go to the next ring alone.
         let view = self.view();
         let stays = view.next.as_ref().is_none_or(|next| next.contains(view.me));
         let is_member =

@@ -3,7 +3,8 @@
 //!
 //! A *view* is a node's snapshot of the rings and the live nodes. An *entry* is a key with its
 //! whole state. A *listing* has the hashes of the leader's keys in some ranges. A bucket of the
-//! trees that is marked *suspect* is rebuilt from disk.
+//! trees that is marked *suspect* is rebuilt from disk. A node is being *refilled*, or is
+//! *recovering*, while it may have lost writes and copies them back from the other owners.
 
 use dynamokv_antientropy::{
     Difference, ExchangeRequest, ExchangeResponse, Listing, ListingDiff, Sums,
@@ -16,7 +17,7 @@ use super::partition_sums::{led_by, sum_of};
 use crate::Entry;
 use crate::repair::Repair;
 
-/// Greatest size of a response, whatever the request asks for.
+/// Greatest size of a response that a request may ask for.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 /// Answers a request under `view`. Only an owner that is not being refilled answers for a range:
@@ -84,6 +85,8 @@ pub(in crate::repair) fn check_may_answer(
         }
         let mut others = ring.owners_of(partition).iter();
         let refills = |owner: &NodeId| *owner != view.me && is_recovering(*owner);
+        // `check_recovered` fails while this node is being refilled. That is excused if another
+        // owner is too.
         let recovered = view.check_recovered(partition);
         recovered.or_else(|error| others.any(refills).then_some(()).ok_or(error))?;
     }
@@ -115,7 +118,8 @@ fn difference(repair: &Repair, listing: &Listing) -> Result<Difference<Entry>, R
     let mut full = false;
     let mut has_items = false;
     for range in listing.ranges().iter() {
-        // The first item of a partition key stands for all of them: the peer then compares them.
+        // All items of a partition key have one token, so only the first is listed. The leader
+        // compares the others in a step of its own.
         let walked = moment.walk_first_items(range, None, |walked| {
             has_items |= walked.key.sort().is_some();
             let token = walked.key.token();
@@ -136,8 +140,8 @@ fn difference(repair: &Repair, listing: &Listing) -> Result<Difference<Entry>, R
 
     let difference = matching.finish();
     if difference.entries.is_empty() && difference.wanted.is_empty() && !has_items {
-        // The hash of a leaf differs although no key does: it does not match the disk, or the
-        // difference has been repaired meanwhile.
+        // The hash of a leaf differs although no key does, and no unlisted item can explain that.
+        // Either the hash does not match the disk, or the difference has been repaired meanwhile.
         let ranges = listing.ranges().iter();
         ranges.for_each(|range| repair.trees.mark_suspect(range));
     }
@@ -145,7 +149,7 @@ fn difference(repair: &Repair, listing: &Listing) -> Result<Difference<Entry>, R
 }
 
 /// Removes entries that are too large for a response. They are delivered to the asking node as
-/// hints. Also removes those that should wait for such a delivery.
+/// hints. Also removes fairly large ones while such a delivery runs, which may bring them anyway.
 fn send_apart(
     repair: &Repair,
     difference: &mut Difference<Entry>,

@@ -31,7 +31,7 @@ const PARTITIONS_MIN: usize = 4;
 /// Groups repaired at once: one is compared or sent while another one is merged.
 const GROUPS_AT_ONCE: usize = 2;
 
-/// Stands for all shared partitions, in place of one.
+/// The name under which the failure of a whole comparison is recorded, in place of a partition.
 const ALL: &str = "all partitions";
 
 pub(super) async fn compare(
@@ -42,7 +42,9 @@ pub(super) async fn compare(
 ) -> Result<(), Error> {
     let peer = ExchangePeer { repair, id, view };
 
-    // Usually nothing differs, which one hash over all led partitions shows.
+    // Usually nothing differs, which one hash over all led partitions shows. That hash leaves out
+    // the partitions that are busy or being refilled, and those that this node is giving up, for
+    // which it gets no writes any more.
     let is_written = |partition: &PartitionId| {
         view.takes_writes(view.me, view.current.range_of(*partition).first)
     };
@@ -66,6 +68,8 @@ pub(super) async fn compare(
             .extend(shared.filter(is_refilled).filter(is_written));
         Ok::<_, Error>(narrowed.open)
     };
+    // `open` has the partitions that may differ. Finding them reads only the trees in memory, so
+    // with few partitions it need not move to a thread that may block.
     let open = if repair.compares_in_place() {
         narrow.await?
     } else {
@@ -115,7 +119,7 @@ fn note_same(peer: &ExchangePeer<'_>, partitions: &[PartitionId], exchanges: &Sh
         peer.repair.comparisons.same(pair, now);
     }
 
-    // Repairs that have failed here may have been made by other nodes.
+    // A partition whose repair has failed here needs no retry, since other nodes have mended it.
     let mut retries = exchanges.retries.lock();
     for partition in partitions {
         retries.worked(peer.id, PartitionName(*partition));
@@ -167,6 +171,7 @@ async fn repair_isolating_failures(
     partitions: &[(PartitionId, Prefix)],
     exchanges: &SharedState,
 ) -> Result<(), Error> {
+    // After a failure, the bisection tries each half, until the failing partition is alone.
     let mut bisection = Bisection::of([partitions]);
     while let Some(some) = bisection.next() {
         let Err(error) = repair_partitions(peer, some, exchanges).await else {

@@ -68,6 +68,7 @@ impl ItemSums {
 
         let item = ObjectKey::decode(&self.item)?;
         let partition = view.current.partition_of(item.token());
+        // Only an owner whose copy counts as complete may answer.
         repair.check_may_answer(view, view.current.range_of(partition))?;
 
         let mut is_same = Vec::new();
@@ -166,7 +167,8 @@ impl<'a> ItemDiff<'a> {
             let (mut pages, rest) = self.cut(range, PAGE_ITEMS, PAGES)?;
             self.rest = rest;
             self.items += pages.iter().map(|page| page.items).sum::<usize>();
-            // The hash of a single page would save no request.
+            // A single page is not compared by its hash: the next step takes one request either
+            // way.
             if pages.len() > 1 {
                 pages = self.differing(pages).await?;
             }
@@ -218,7 +220,7 @@ impl<'a> ItemDiff<'a> {
             ranges: ranges.collect(),
         });
 
-        // A slow disk has as much time for each page as in a list.
+        // The peer reads up to `PAGES` pages for this request, and gets the usual time for each.
         let timeout = ANSWER_TIMEOUT * PAGES as u32;
         let matches = self
             .peer

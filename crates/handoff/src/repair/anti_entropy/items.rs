@@ -71,6 +71,7 @@ impl ExchangePeer<'_> {
                 continue;
             }
             let key = item.with_sort(sort.clone())?;
+            // The peer leaves out the state of an item that is too large for a page.
             let state = match state {
                 Some(state) => state,
                 None => self.read_large(&key).await?,
@@ -86,7 +87,7 @@ impl ExchangePeer<'_> {
         pulled.iter().for_each(|entry| moved.pulled(entry.bytes()));
         let newest = join(repair, &pulled).await?;
 
-        // Push the items that the peer lacks.
+        // Push the items that the peer lacks, unless it is giving up the partition.
         if repair.cluster.view().takes_writes(self.id, item.token()) {
             let entries = missing_there.into_values().map(|record| Entry {
                 key: record.key,

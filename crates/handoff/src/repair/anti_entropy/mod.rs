@@ -4,7 +4,8 @@
 //! Once an interval, [`run`] makes a [`comparison`] with every live [`peer`]; of two owners, one
 //! *leads* the exchange: it sends the requests. Partitions that differ are repaired in both
 //! directions ([`partitions`]), and the other side answers ([`answer`](mod@answer)). A node that
-//! may lack writes counts in reads again after its [`Refill`].
+//! may have lost writes calls these partitions *forgotten*. It counts in reads again after its
+//! [`Refill`], in which these comparisons copy the data back.
 //!
 //! Writes in flight look like differences. [`partition_sums`] and [`item_sums`] rule them out with
 //! few hashes, and a [`busy`] partition is compared less often.
@@ -87,8 +88,8 @@ impl Repair {
         }))
     }
 
-    /// Returns whether a comparison of partitions by their hashes is too short to leave the runtime
-    /// for it. It never waits for the disk.
+    /// Returns whether comparing partitions by their hashes is quick enough to run on a thread of
+    /// the runtime, and not on one for blocking work. It never waits for the disk.
     pub fn compares_in_place(&self) -> bool {
         self.cluster.view().current.partitions() <= IN_PLACE_PARTITIONS_MAX
     }
@@ -115,8 +116,8 @@ impl SharedState {
     }
 }
 
-/// Up to this many, the hashes of all partitions are sums of the trees' buckets, not of their
-/// leaves.
+/// Up to this many partitions, each consists of whole buckets of the Merkle trees. Those keep their
+/// own hashes, so no leaves need to be read.
 const IN_PLACE_PARTITIONS_MAX: u32 = 4_096;
 
 /// Pauses before a failed partition is tried again.
@@ -211,8 +212,8 @@ fn peers(repair: &Repair) -> BTreeSet<NodeId> {
         .collect()
 }
 
-/// Merges the entries that this node takes writes for. The next stage of a membership change waits
-/// meanwhile.
+/// Merges the entries of which this node is an owner that gets writes, and skips the others. The
+/// next stage of a membership change waits for the guard meanwhile.
 async fn join(
     repair: &Repair,
     entries: &[Entry],

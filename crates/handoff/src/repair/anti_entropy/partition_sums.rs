@@ -14,7 +14,8 @@ use super::peer::{ANSWER_TIMEOUT, ExchangePeer};
 use crate::repair::hash_request::HashRequest;
 use crate::repair::{Error, Repair};
 
-/// Most parts of a span. The partitions of a span that has no more are compared one by one.
+/// Most parts into which a span is split. If a span that differs has at most this many partitions,
+/// they are compared one by one instead.
 const PARTS: usize = 16;
 /// Fewest partitions in a part.
 const PART_MIN: usize = 4;
@@ -70,7 +71,8 @@ pub(super) fn led_by(
     shared.filter(|id| leads(leader, other, *id)).collect()
 }
 
-/// Returns the hash of some partitions together; `None` if this node cannot tell.
+/// Returns the hash of some partitions together. Returns `None` if this node does not own one of
+/// them, may have lost writes to it, or has not built its tree yet.
 pub(super) fn sum_of(repair: &Repair, view: &View, partitions: &[PartitionId]) -> Option<u128> {
     partitions.iter().try_fold(0, |sum, id| {
         let range = view.current.range_of(*id);

@@ -43,6 +43,7 @@ pub(super) async fn repair_partitions(
     let differing = partitions.iter().zip(verdicts);
     let differing = differing.filter(|(_, verdict)| *verdict == Verdict::Differs);
     let partitions: Vec<(PartitionId, Prefix)> = differing.map(|(place, _)| *place).collect();
+    // The hashes before the repair later show whether a partition keeps changing.
     let hashes_before = partitions
         .iter()
         .map(|(_, prefix)| repair.trees.hash_of(*prefix));
@@ -85,6 +86,8 @@ pub(super) async fn repair_partitions(
         let found = difference.entries.iter().map(|entry| &entry.key);
         items.extend(found.filter(|key| key.sort().is_some()).cloned());
 
+        // `note` records a page that was moved, and corrects the full page that the rate limit has
+        // reserved for it. `newest` is the last local write.
         let mut note = |moved: TransferCounts, joined: Option<WriteSeq>| {
             newest = newest.max(joined);
             exchanges
@@ -128,7 +131,7 @@ pub(super) async fn repair_partitions(
 
     if !mended && !unknown && apart.is_empty() {
         // The hash of a leaf differs although no key does: it does not match the disk, or the
-        // difference has been repaired meanwhile.
+        // difference has been repaired meanwhile. So these ranges of the trees are rebuilt.
         differing
             .iter()
             .for_each(|range| repair.trees.mark_suspect(range));
@@ -153,10 +156,12 @@ pub(super) async fn repair_partitions(
         };
         let items = items_read.get(&partition).copied().unwrap_or(0);
         repair.comparisons.compared(pair, Instant::now());
+        // While the partition keeps changing, it is now left out of comparisons for a time.
         exchanges.busy.lock().repaired(pair, prefix, hash, items);
         whole.push(partition);
     }
 
+    // If this node may have lost writes, this tells it which partitions it has copied back.
     exchanges.with_refill(|refill| refill.compared(peer.id, &whole, peer.view));
     Ok(())
 }
@@ -261,6 +266,8 @@ async fn apply_difference(
     let mut wanted = wanted.into_iter();
     loop {
         let (mut page, more) = missing_at_peer(repair, peer, &mut wanted, &known)?;
+        // Large entries wait while hints or a cleanup bring such entries to the peer, since those
+        // probably include them.
         let waiting = page.extract_if(.., |entry| repair.links.should_wait(peer.id, entry));
         apart.extend(waiting.map(|entry| entry.key.token()));
 
@@ -301,6 +308,7 @@ fn missing_at_peer(
     let mut bytes = 0;
 
     for token in wanted {
+        // A peer that is giving up the partition is sent nothing.
         if !view.takes_writes(peer.id, token) {
             continue;
         }

@@ -27,6 +27,7 @@ pub async fn replace(repair: &Repair, view: &View, keys: &[ObjectKey]) -> Result
     let gone = repair.host.removals();
     let mut all_answered = true;
     let mut newest = None;
+    // The keys of a dropped keyspace need no repair.
     let is_needed = |key: &&ObjectKey| !repair.host.has_ended(key);
 
     for key in keys.iter().filter(is_needed) {
@@ -57,7 +58,8 @@ pub async fn replace(repair: &Repair, view: &View, keys: &[ObjectKey]) -> Result
         }
     }
 
-    // An idle node syncs nothing, so its copy would count as mended and not outlast a power loss.
+    // An idle node syncs nothing by itself. Without this wait, its copy would count as mended and
+    // yet not outlast a power loss.
     if let Some(newest) = newest {
         repair.store.wait_durable(newest).await?;
     }
@@ -66,8 +68,9 @@ pub async fn replace(repair: &Repair, view: &View, keys: &[ObjectKey]) -> Result
 
 /// Reads the copy of an owner. Returns `None` if a future owner cannot give it yet.
 ///
-/// Its transfer may wait for this very key. The future owner is not needed: until reads move to
-/// the next ring, each write has its quorum in the current ring too.
+/// A *future owner* gains the key by the membership change in progress. Its transfer may wait for
+/// this very key. It is not needed: until reads move to the next ring, each write has its quorum in
+/// the current ring too.
 async fn read(
     repair: &Repair,
     view: &View,

@@ -65,6 +65,7 @@ impl<'a> Handover<'a> {
             .members()
             .iter()
             .filter(|member| !self.away.contains(&member.id));
+        // With N members present, each owner that is away leaves one of them over as a fallback.
         !self.view.has_member(self.repair.me) && present.count() >= ring.replication_factor()
     }
 
@@ -126,7 +127,8 @@ impl<'a> Handover<'a> {
         join_all(hinted).await.into_iter().collect()
     }
 
-    /// Stores hints. They need no sync, since whatever relies on them is written after them.
+    /// Stores hints. They need no sync: whatever relies on them is written later, and so cannot
+    /// outlast a crash without them.
     fn keep(&self, entry: &Entry, targets: &[NodeId]) -> Result<(), Error> {
         for target in targets {
             self.repair.hints.hold(&entry.key, *target)?;

@@ -82,7 +82,7 @@ struct Recipient<'a> {
     repair: &'a Repair,
     view: &'a View,
     id: NodeId,
-    /// Whether small entries are [offered](offer) too. Bulky ones always are.
+    /// Whether small entries are [offered](offer) too. *Bulky* ones, from 256 KiB, always are.
     offers_first: bool,
 }
 
@@ -153,6 +153,8 @@ impl Recipient<'_> {
             return self.send_states(entries).await;
         }
 
+        // While this lives, anti-entropy sends the recipient no bulky entries, which might be the
+        // same.
         let _delivering = has_bulky.then(|| self.repair.links.begin_delivery(self.id));
         let mut accepted = offer::held_by(self.repair, self.id, entries).await;
         let stored = self

@@ -89,7 +89,8 @@ pub(in crate::repair) async fn answer(
             copies.extend(copy);
         }
 
-        // The merge writes nothing, unless a deletion that has failed may yet remove the record.
+        // Merging a copy into itself yields the write to wait for below. It writes nothing, unless
+        // a deletion that was reported as failed may yet remove the record.
         newest = newest.max(repair.join_all(copies.iter()).await?);
         tokio::task::yield_now().await;
     }

@@ -3,7 +3,8 @@
 //!
 //! The source keeps no cursor: each request names its partitions and the key after which it
 //! continues. An object that is too large for a page goes by hinted handoff instead. What the new
-//! owner has from another source is left out.
+//! owner has from another source is left out: an *offer* sends it the hashes of a page first, and
+//! it answers which objects it has.
 //!
 //! Invariant: a new owner gets the last page of a partition only after all such objects of it.
 
@@ -167,6 +168,7 @@ fn refuse_lost_keys(
         .current
         .replication_factor()
         .min(view.current.members().len());
+    // With several owners, a record that is lost here may have a copy on another one.
     if owners < 2
         && repair
             .store
@@ -247,8 +249,8 @@ async fn read_small_objects(
     Ok(page)
 }
 
-/// Returns how many partitions after the first one are complete in a page that ends with this
-/// token.
+/// Returns how many partitions after the first one a page that ends with this token reaches. The
+/// last of them may be incomplete.
 pub fn further(ring: &dyn Placement, partitions: &[PartitionId], end: Token) -> usize {
     let last = ring.partition_of(end);
     let behind = partitions.iter().skip(1);

@@ -55,10 +55,11 @@ impl Observer for Trees {
     }
 }
 
-/// Takes the partition of a damaged register, and its key if that is known.
+/// Takes the partition of a damaged *register* (the record of a linearizable key), and its key if
+/// that is known.
 pub(super) type OnDamagedRegister<'a> = &'a (dyn Fn(PartitionId, Option<&ObjectKey>) + Sync);
 
-/// The generation of the store that has saved the trees.
+/// Name of the metadata entry that has the generation of the store that has saved the trees.
 const SAVED_BY: &str = "trees/saved-by";
 
 fn part_entry(part: usize) -> String {
@@ -234,6 +235,7 @@ impl<'a> Count<'a> {
         let (ready, _) = trees.ready_share();
         // The average of the buckets that are built so far.
         let keys_expected = trees.keys(Prefix::ROOT) / ready.max(1) as u64;
+        // No write may fall between the start of the rebuild and the snapshot, so writers pause.
         let (recount, moment) =
             store.quiescent_snapshot(|| trees.begin_rebuild(buckets, keys_expected));
         Self {

@@ -1,8 +1,8 @@
 //! Reads all objects and registers again and again, to find those that the disk has damaged.
 //!
 //! The scrub only reports them. A damaged object leaves its Merkle tree, so that anti-entropy
-//! repairs it. A damaged register changes the digest of its partition, so that the register sweep
-//! does.
+//! repairs it. A *register* is the record of a linearizable key. A damaged one changes the digest
+//! of its partition, so that the *sweep*, in which replicas compare their registers, repairs it.
 //!
 //! A pass begins slowly, so that an idle node with little data does next to nothing. It hurries
 //! once it has taken [`SLOW_FOR`], so that no amount of data stays unread for much longer than it
@@ -164,11 +164,13 @@ impl<'a> Scrub<'a> {
         Ok((bytes as usize, total as usize, "bytes scrubbed"))
     }
 
-    /// Counts some buckets again, and reads the registers with the same tokens.
+    /// Rebuilds some buckets of the Merkle trees, which reads all their objects, and reads the
+    /// registers with the same tokens.
     fn check_buckets(&mut self, ring: &dyn Placement, now: Instant) -> Result<Progress> {
         let trees = self.trees;
         let all = self.trees.buckets();
         let first = self.bucket % all;
+        // `within_count` lowers the number of buckets to those that hold about `STEP_RECORDS`.
         self.bucket = (first + within_count(trees, self.buckets)).min(all);
         let buckets = first..self.bucket;
         let range = trees.range_of(&buckets);
@@ -178,6 +180,7 @@ impl<'a> Scrub<'a> {
             tracing::info!(leaves = recounted.corrected, "Merkle trees corrected");
         }
         let bytes = bytes + self.check_registers(ring, range)?;
+        // The next step gets more or fewer buckets, so that it reads about `STEP_BYTES`.
         self.buckets = fitting(count, bytes);
         // A pass takes at least `PASS_INTERVALS`, and this step takes its share of them.
         let share = self.interval * PASS_INTERVALS * count as u32 / all as u32;
@@ -225,6 +228,7 @@ impl<'a> Scrub<'a> {
             let id = ring.partition_of(first);
             (self.on_damaged_register)(id, Some(&key));
         } else {
+            // The bucket is rebuilt, and its hash then lacks the unreadable object.
             self.trees.mark_suspect(TokenRange { first, last });
         }
     }
