@@ -92,7 +92,7 @@ impl ClusterSettings {
 
     /// Returns whether a keyspace of the cluster is linearizable.
     pub fn has_linearizable(&self) -> bool {
-        // A record from before the catalog has the settings of each keyspace instead of the flag.
+        // A record of an earlier release has no such flag, but lists the settings of each keyspace.
         let mut words = self.values.values().flat_map(|value| value.split(' '));
         self.get(Self::HAS_LINEARIZABLE).is_some() || words.any(|word| word == "linearizable")
     }

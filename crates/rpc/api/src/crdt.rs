@@ -95,7 +95,8 @@ pub enum Action {
         bytes: Bytes,
         /// `None` keeps that of the key. The ttl of the keyspace takes the place of `Never`.
         expiry: Option<Expiry>,
-        /// What the read before must find. The keyspace needs `non-exclusive-nx` for it.
+        /// Whether the key must exist (`XX` of Redis) or must not (`NX`), as the read before the
+        /// write finds it. The keyspace needs `non-exclusive-nx` for it.
         must_exist: Option<bool>,
     },
 }

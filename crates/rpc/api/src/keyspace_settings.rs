@@ -148,6 +148,7 @@ impl KeyspaceSettings {
 
     /// Returns whether Redis clients may write if the keyspace keeps siblings.
     pub fn allows_redis_siblings(&self) -> bool {
+        // A quorum that depends on zones, such as `local`, is *named*, as opposed to a number.
         let has_named_quorum = self.read_zones().or(self.write_zones()).is_some();
         self.redis_siblings || self.non_exclusive_nx || has_named_quorum
     }

@@ -48,9 +48,9 @@ pub enum Action {
     /// Runs commands of Redis: an encoded `Program` of `dynamokv-redis-core`. The response has the
     /// encoded `Answer` as its only value.
     Program(Bytes),
-    /// Ends the mutation of a linearizable key that has the same idempotency key, and gets its
-    /// response if it was applied. After a failure that [is final](Failure::is_final), it never
-    /// will be.
+    /// Decides the outcome of the earlier mutation of a linearizable key that has the same
+    /// idempotency key. If that was applied, this gets its response. If this gets a failure that
+    /// [is final](Failure::is_final), that mutation never will be applied.
     Settle,
 }
 
@@ -155,7 +155,8 @@ impl Attempt {
     /// Checks the attempt at a removal of members, fields, a range or a whole key.
     ///
     /// # Errors
-    /// It has a [named](Ticket::is_named) idempotency key. No record could remember that.
+    /// It has a [named](Ticket::is_named) idempotency key, one that the caller has chosen itself. A
+    /// removal leaves no record that could remember it, so a second delivery would not be noticed.
     pub fn check_removal(&self) -> Result<(), Failure> {
         if Ticket::is_named(&self.idempotency_key) {
             return Err(Failure::malformed(
@@ -184,8 +185,9 @@ impl Mutation {
         self.attempt.repeated || self.asks_for_outcome()
     }
 
-    /// Returns whether the sender takes the response for that of all attempts. A sender that only
-    /// sets [`repeated`](Attempt::repeated) keeps track of the earlier ones itself.
+    /// Returns whether the sender will read the response as the outcome of all its attempts, not
+    /// only of this one. A sender that only sets [`repeated`](Attempt::repeated) keeps track of the
+    /// earlier ones itself.
     #[inline]
     pub fn asks_for_outcome(&self) -> bool {
         self.attempt.age.is_some() || matches!(self.action, Action::Settle)

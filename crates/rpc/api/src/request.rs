@@ -37,7 +37,7 @@ pub struct Request {
 pub enum Operation {
     /// Reads a key; answered by [`Values`](crate::Values).
     Get(Get),
-    /// A mutation in the form that every [`Store`](crate::Store) takes.
+    /// A mutation as flat fields and flags, the form that every [`Store`](crate::Store) takes.
     Write(Write),
     /// Reads items in the order of their sort keys; answered by [`Items`](crate::Items).
     Range(Range),
@@ -195,7 +195,7 @@ impl Request {
     }
 
     /// Returns the program of a request that has one and no key. Such a request is about its
-    /// keyspace, and needs its role for only some of the keys.
+    /// keyspace, so it is enough if the caller has the role for some of the keys there.
     pub fn keyless_program(&self) -> Option<&Bytes> {
         match &self.operation {
             _ if !self.key.is_empty() => None,
@@ -209,8 +209,9 @@ impl Request {
         }
     }
 
-    /// Returns whether it is a mutation that [asks for an outcome](Mutation::asks_for_outcome), so
-    /// that its failure is that [of a retry](Failure::of_retry).
+    /// Returns whether it is a mutation that [asks for the outcome](Mutation::asks_for_outcome) of
+    /// all its attempts. Its failure is then that [of a retry](Failure::of_retry), which must not
+    /// claim that nothing was applied.
     #[inline]
     pub fn asks_for_outcome(&self) -> bool {
         match &self.operation {
@@ -258,8 +259,11 @@ impl Request {
 }
 
 impl Operation {
-    /// Returns the [deadline](Attempt::deadline_ms) of an operation that removes what it reads, and
-    /// so needs one in every keyspace, or of an addition. Returns `None` for all others.
+    /// Returns the [deadline](Attempt::deadline_ms) of a delete of a range or a key, or of any
+    /// write to a counter, set or map. Returns `None` for all others.
+    ///
+    /// Except for an addition, these remove or replace what they read. So they need a deadline in
+    /// every keyspace, or a delayed attempt could undo a newer write.
     pub fn deadline_of_removal(&mut self) -> Option<&mut Option<u64>> {
         match self {
             Self::Crdt(crdt) if crdt.action.method().is_write() => {

@@ -29,6 +29,7 @@ impl TryFrom<pb::Call> for Request {
         // The deadline is a field of the call, and moves into the operations that have one.
         let mutation = |mut write: api::Write| {
             write.deadline_ms = call.deadline_ms;
+            // `into_typed` turns the flags of a put or delete into a `Mutation` with one action.
             api::Operation::Write(write).into_typed()
         };
         let with_deadline = |mut request: Self| {

@@ -47,6 +47,7 @@ impl TryFrom<Request> for KvRequest {
             (key, None) => (key, None),
         };
 
+        // The messages have a flag for each action, so a `Mutation` becomes a `Write` first.
         Ok(match request.operation.into_flags() {
             Operation::Get(get) => Self::Get(pb::GetRequest {
                 keyspace,
@@ -260,7 +261,8 @@ macro_rules! write_request {
     }};
 }
 
-/// Returns the request of a put. `operation` gets the flags of the message.
+/// Returns the request of a put. `operation` turns its fields, collected in a `Write`, into the
+/// operation of the request.
 pub(crate) fn of_put(
     mut message: pb::PutRequest,
     operation: impl FnOnce(Write) -> Operation,

@@ -28,7 +28,8 @@ impl Topology {
         }
     }
 
-    /// Returns the topology of a proxy: clients send all requests to it.
+    /// Returns the topology of a proxy, such as a gateway. Its flag `front` makes clients send all
+    /// requests to it.
     pub fn of_proxy(cluster_id: u64) -> Self {
         Self::new(pb::Topology {
             cluster_id,

@@ -150,7 +150,10 @@ impl Access {
     }
 
     /// Has a gateway's `store` ask the nodes whether they accept this caller, before an answer that
-    /// the gateway gives by itself. A certificate counts while no node answers; a token does not.
+    /// the gateway gives by itself.
+    ///
+    /// While no node answers, a caller with a certificate is accepted, since the gateway has
+    /// verified that. One with a token is not, since only nodes can check it.
     ///
     /// # Errors
     /// The refusal of a node, or why a token could not be checked.
@@ -196,8 +199,9 @@ pub(crate) fn token_in(header: &str) -> Option<&str> {
     is_bearer.then(|| token.trim_ascii_start())
 }
 
-/// Returns the headers that name the caller with a certificate. A node takes only its roles for
-/// keys from them, and one of an earlier release would refuse a role that it does not know.
+/// Returns the headers that name a caller that has a certificate. They list only its roles `read`
+/// and `write`: a node takes no others from them, and one of an earlier release would refuse a role
+/// that it does not know.
 pub(crate) fn naming(identity: &Identity, serials: Option<String>) -> Credential {
     let named = (CALLER_HEADER, identity.clone().for_keys().to_string());
     let serials = serials.map(|serials| (SERIALS_HEADER, serials));

@@ -187,6 +187,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&new, path)?;
+        // The rename is durable only once the directory is synced.
         sync_name(path)
     };
     write().map_err(|reason| Error::file(path, &reason))

@@ -100,7 +100,8 @@ impl Chain {
         ends.fold(self.own.not_after, SystemTime::min)
     }
 
-    /// The last moment at which TLS handshakes accept it. They trust an authority at any date.
+    /// The last moment at which TLS handshakes accept it. They do not check whether the certificate
+    /// of the authority has expired.
     pub(crate) fn accepted_until(&self) -> SystemTime {
         let ends = self.intermediates.iter().map(|link| link.not_after);
         ends.fold(self.own.not_after, SystemTime::min)

@@ -75,10 +75,11 @@ where
 /// A connection whose server has verified the client.
 pub struct Confirmed<S>(Replay<TlsStream<S>>, Server);
 
-/// The certificate of a server. It is checked before each write: a server whose key was lost would
-/// not end the connection by itself.
+/// The certificate of a server. It is checked before each write, since a server that runs with a
+/// stolen key would not end the connection by itself when that is denied or expires.
 struct Server {
     presented: Presented,
+    /// The node's table of access tokens, which also lists the denied certificates.
     tokens: Arc<OnceLock<Arc<Tokens>>>,
 }
 
@@ -117,8 +118,10 @@ fn wrong_certificate(reason: &str) -> io::Error {
     handshake(format!("certificate of the server: {reason}"))
 }
 
-/// Waits for the first byte of the server. With TLS 1.3 it verifies the certificate after the
-/// client has finished the handshake, and the protocol above would not pass its reason on.
+/// Waits for the first byte of the server, and returns a stream that yields that byte again.
+///
+/// With TLS 1.3, the server verifies the client's certificate only after the client has finished
+/// the handshake. The protocol above would not pass on the reason of a refusal.
 async fn confirm<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: TlsStream<S>,
 ) -> io::Result<Replay<TlsStream<S>>> {

@@ -43,7 +43,8 @@ pub struct Credentials {
     purpose: Purpose,
     current: ArcSwap<Loaded>,
     look: Mutex<Look>,
-    /// Knows the denied certificates; set on a node only. Its connections to servers share it.
+    /// Knows the certificates that the cluster has revoked (*denied*); set on a node only. Its
+    /// connections to servers share it.
     pub(crate) tokens: Arc<OnceLock<Arc<Tokens>>>,
 }
 
@@ -95,7 +96,8 @@ impl Credentials {
         Self::from_source(Box::new(files.clone()), files, purpose)
     }
 
-    /// `files` have the roles, and the names for errors.
+    /// Reads the certificates from `source`. `files` only supplies the roles of DNS names, and the
+    /// paths that errors name.
     pub(crate) fn from_source(
         source: Box<dyn Source>,
         files: Files,

@@ -136,6 +136,7 @@ impl Guard {
         if mode == TlsMode::Off {
             return Ok(Access::default());
         }
+        // `unknown` makes the refusal of a caller without a valid identity.
         if mode == TlsMode::Required && !caller.is_encrypted() {
             return Err(unknown(
                 "this port requires TLS: set `secret-file`, `tls-cert`, or `tls-ca` and a token",
@@ -251,6 +252,7 @@ impl Guard {
                 // Only a gateway may name a caller. Ignoring the name would run the request with
                 // the sender's own roles, which may exceed those of the caller.
                 (Some(_), Some(other)) => return Err(lacks(other, Role::Gateway)),
+                // Only a gateway has no `tokens`, and it must name the caller to the nodes.
                 (_, own) if self.tokens.is_none() => (own.cloned(), caller.credential()),
                 (_, own) => (own.cloned(), None),
             }
@@ -273,8 +275,8 @@ impl Guard {
     }
 }
 
-/// Returns the caller that a gateway names. It can have roles for keys only, so that a gateway is
-/// no way to the nodes and the operators' requests.
+/// Returns the caller that a gateway names. It keeps only the roles `read` and `write`, so that a
+/// gateway cannot claim the rights of a node or an operator.
 fn forwarded(named: &str) -> Result<Identity, Failure> {
     let wrong = |error: crate::Error| unknown(format!("{CALLER_HEADER}: {error}"));
     Ok(named.parse::<Identity>().map_err(wrong)?.for_keys())

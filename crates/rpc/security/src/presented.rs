@@ -13,11 +13,13 @@ use crate::{Caller, CertificateInfo, CertificateRole, Guard, audit, serial_numbe
 /// What a connection keeps of the other side's certificates after the handshake.
 #[derive(Debug)]
 pub(crate) struct Presented {
-    /// The first certificate, with the end of the whole chain.
+    /// The first certificate. Its `not_after` is the earliest of its own and those of the further
+    /// certificates that are still valid.
     pub(crate) info: CertificateInfo,
-    /// Its serial number, as denials have it.
+    /// Its serial number, in the form that the list of denied certificates uses.
     pub(crate) number: String,
-    /// Whether a further certificate has expired, which the first may not depend on.
+    /// Whether a further certificate has expired. That need not be a fault, since the peer may have
+    /// sent one that its chain does not need.
     pub(crate) has_expired_link: bool,
 }
 
@@ -114,5 +116,5 @@ async fn until(time: Option<SystemTime>) {
 pub(crate) const DENIED: &str = "the certificate is denied";
 /// As long as a server that stops gives its requests.
 const RETIRE_BEFORE: Duration = Duration::from_secs(5);
-/// Timers do not follow a wall clock that is set.
+/// The wall clock is read again at this interval, since a timer does not notice when it is set.
 const CLOCK_LOOK_EVERY: Duration = Duration::from_secs(60);

@@ -58,6 +58,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> ServerStream<S> {
             Some((server, own, loaded)) => State::Opening(Box::pin(open(
                 stream, server, own, loaded, caller, attempts,
             ))),
+            // Without TLS, `silent` makes the stream warn of a client that attempts a handshake.
             None => State::Open(Open::Plain(Replay {
                 first: None,
                 stream,
@@ -90,6 +91,7 @@ async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     caller: Caller,
     attempts: Attempts,
 ) -> io::Result<Open<S>> {
+    // An address with many failed attempts is slowed down.
     attempts.wait(&caller).await;
 
     // The first byte tells whether the client speaks TLS.
@@ -138,7 +140,8 @@ fn handshake(chain: &[CertificateDer<'_>], own: &Loaded, roles: &[CertificateRol
             .split_first()
             .is_some_and(|chain| verify(chain).is_ok())
     };
-    // rustls does not verify a resumed session again, so expiry is checked here.
+    // rustls does not verify a resumed session again, so expiry is checked here. If a further
+    // certificate of the chain has expired, a full verification shows whether it is needed.
     let presented = Presented::of(chain, roles)
         .filter(|chain| !chain.has_expired() && (!chain.has_expired_link || is_accepted()));
     let identity = presented.as_ref().and_then(|of| of.info.identity.clone());

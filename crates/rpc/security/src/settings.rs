@@ -74,7 +74,8 @@ impl SecuritySettings {
         let is_on = |mode: Option<TlsMode>| mode.is_some_and(|mode| mode != TlsMode::Off);
         match (self.secrets(), modes.iter().find(|(_, mode)| is_on(*mode))) {
             (None, Some((key, _))) => Err((key, "needs `secret` or `tls-cert`".to_owned())),
-            // Either reading could do harm: a node that stays open, or one that the others refuse.
+            // A secret turns TLS on, and `insecure` says that it is off. A guess could do harm
+            // either way: the node would stay open, or the others would refuse it.
             (Some(_), None) if self.insecure => Err(("insecure", SECRET_AND_INSECURE.to_owned())),
             (Some(given @ Secrets::Given(_)), _) => given.read().map(drop).map_err(of("secret")),
             _ => Ok(()),

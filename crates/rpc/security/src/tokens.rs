@@ -24,6 +24,7 @@ pub struct Tokens {
     denied: ArcSwap<BTreeSet<String>>,
     /// Spares requests the lookup in most clusters.
     denies_any: AtomicBool,
+    /// Signals each change of `denied`.
     pub(crate) denials: watch::Sender<()>,
     is_current: AtomicBool,
 }
@@ -115,8 +116,8 @@ impl Tokens {
         self.denies_any.load(Ordering::Acquire) && self.denied.load().contains(serial)
     }
 
-    /// States whether the records are those of the cluster, as they are by default. While they are
-    /// not, each token is refused as one to send again later.
+    /// States whether the records are up to date, as they are by default. After a start they may
+    /// lack a revocation. Until they are, each token is refused with the advice to retry later.
     pub fn set_current(&self, is_current: bool) {
         self.is_current.store(is_current, Ordering::Release);
     }

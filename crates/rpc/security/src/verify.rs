@@ -35,6 +35,8 @@ impl ServerCertVerifier for ServerVerifier {
             ocsp_response,
             now,
         );
+        // The name is verified last, so the chain is valid if only that has failed. The role of a
+        // node includes that of a gateway.
         match verified {
             Err(error)
                 if is_about_name(&error)

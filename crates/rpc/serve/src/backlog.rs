@@ -6,8 +6,9 @@
 //! The connection is *late* from the pause on, until the process runs steadily again and the codec
 //! has read all that waited. It is then fresh again, and needs no reconnection.
 //!
-//! A machine that stands still drops packets, and TCP may send them again as long after the pause
-//! as that has lasted. So after more than [`OUTLASTS_MAX`] the connection stays late and ends.
+//! A machine that stands still drops packets, and TCP backs off meanwhile: it may resend them as
+//! long after the pause as the pause has lasted. They would pass for fresh, so after a pause of
+//! more than [`OUTLASTS_MAX`] the connection stays late and ends.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -36,7 +37,9 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     pub(crate) fn new(accepted: &Freshness) -> Self {
-        // A connection that is accepted right after a pause may have been made during it.
+        // A connection that is accepted right after a pause, while the process *settles*, may have
+        // been made during it. `pinned` keeps such a connection late, and that pause counts as one
+        // that it has lived through.
         let arrival = accepted.pinned();
         let lived_through = match accepted.is_settling() {
             true => accepted.last_pause(),
@@ -63,6 +66,8 @@ impl Backlog {
     pub(crate) async fn follow(mut self) {
         loop {
             let arrival = self.arrival.borrow().clone();
+            // Wait for a pause, then until the process runs steadily again, and then until the
+            // codec has read what waited.
             if arrival.is_fresh() {
                 arrival.outdated().await;
             }

@@ -112,7 +112,8 @@ impl Account {
         }
     }
 
-    /// Gives the client its time to read or send anew, as after a delay that the server has caused.
+    /// Restarts the time after which the client counts as stalled, for example after a delay that
+    /// the server has caused.
     pub fn record_progress(&self) {
         self.0.traffic.store(0, Relaxed);
         let mut ledger = self.budget().0.ledger.lock();

@@ -68,7 +68,8 @@ impl Charge {
         Box::pin(self.wait(bytes, Instant::now() + WAIT_MAX)).await
     }
 
-    /// Sets the bytes if the budget has room now, and returns whether it has. That is no refusal.
+    /// Sets the bytes if the budget has room now, and returns whether it has. A failure is not
+    /// counted or logged as a refusal.
     pub fn try_set(&mut self, bytes: usize) -> bool {
         let Some(change) = self.change(bytes) else {
             return true;

@@ -85,7 +85,7 @@ impl Forecast {
         let nothing = || self.of_value(Some(0), None);
 
         match &request.operation {
-            // No value has that key.
+            // No value has an empty key. Such a request is about the node or the keyspace.
             Operation::Get(_) | Operation::Mutation(_) | Operation::Write(_)
                 if request.key.is_empty() =>
             {
@@ -146,7 +146,8 @@ impl Forecast {
             // The old value is loaded, although it is not returned.
             _ => self.of_value(self.size(key).or(Some(0)), None),
         };
-        // The reply to a write cannot be dropped and read again.
+        // A write never counts as a `Read` of unknown size, since its reply cannot be dropped and
+        // fetched again.
         estimate.purpose = Purpose::Reply;
 
         let written = match &mutation.action {
@@ -198,6 +199,8 @@ impl Forecast {
             return self.of_value(value.max(Some(reply)), Some(subject));
         }
 
+        // Without an earlier reply, the size follows from how often the reply can contain the
+        // value.
         let known = match (self.bounds.copies)(program) {
             None => None,
             Some(0) => return self.of_value(value.or(Some(0)), None),

@@ -6,8 +6,8 @@
 //!
 //! Each [`Purpose`] has its own share of the budget, since a request keeps its memory while it
 //! waits for the memory of its reply. Small charges have a further share, which large ones never
-//! take. And the keyspace whose replies take the most cannot keep the others from a reserve of
-//! theirs.
+//! take. However much the replies of one keyspace take, the other keyspaces together can still hold
+//! half of the share of replies.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,7 +24,8 @@ const LITTLE_BYTES: usize = 24 << 10;
 /// Time without progress after which a connection has stalled, if it holds memory that only its
 /// client can release.
 pub(super) const STALL: Duration = Duration::from_secs(2);
-/// Longest wait for memory. It outlasts the connections that stall.
+/// Longest wait for memory. It exceeds `STALL`, so that stalled connections are closed before it
+/// ends.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(3);
 /// Interval at which a waiting charge looks for stalled connections.
 pub(super) const SWEEP_EVERY: Duration = Duration::from_millis(200);
@@ -285,7 +286,8 @@ impl Ledger {
         waiter.is_some()
     }
 
-    /// Returns whether a change is still queued, and should stay there.
+    /// Returns whether a change is still queued, and should stay there. Once a large one times out,
+    /// or its connection stalls, the large ones of that account give up at once for `WAIT_MAX`.
     pub(super) fn keeps_waiting(
         &mut self,
         ticket: Ticket,
@@ -318,7 +320,7 @@ impl Ledger {
 
         for purpose in Purpose::ALL {
             let mut wanted = self.wanted(purpose, now);
-            // Reads may lie in the share of replies.
+            // Reads borrow from the share of replies, so closing a reader frees that share too.
             let held = |balance: &Balance| match purpose {
                 Purpose::Reply => balance.held.of(purpose) + balance.held.of(Purpose::Read),
                 _ => balance.held.of(purpose),
