@@ -28,8 +28,9 @@ pub struct KeyScan {
 /// The keys that an owner has of a partition, in key order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyStates {
-    /// The keys; before the switch `format-11` also deleted ones. An item with the sort key 0x00
-    /// stands for a partition key that may have live items.
+    /// The keys. Deleted ones are included until the cluster setting `format-11` is on. An item
+    /// with the sort key 0x00 only stands for its *partition key*, the key under which items are
+    /// stored, and says that this may have live items.
     pub keys: Vec<KeyState>,
     /// Continue after this key, which is not before any of `keys`; `None` at the end of the
     /// partition.

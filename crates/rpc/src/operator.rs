@@ -106,8 +106,8 @@ impl Link {
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let mut request = Request::new(message);
-        // Never in the name of the console's present viewer: viewers share the answers, and its
-        // routes check their roles.
+        // Send the tool's own identity, never that of the console's user whose request this task
+        // serves. All users share the answers, and the console checks their roles itself.
         Access::default().enter(|| self.security.identify(request.metadata_mut()));
         if let Some(cluster) = self.cluster.clone() {
             request.metadata_mut().insert(CLUSTER_HEADER, cluster);

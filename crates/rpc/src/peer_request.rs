@@ -19,8 +19,8 @@ pub enum PeerRequest {
     CollectTombstones(CollectRequest),
     /// Send the [keys](PeerResponse::Keys) that you have of a partition.
     FetchKeys(KeyScan),
-    /// See [`RestartTicketRequest`](crate::pb::RestartTicketRequest). It travels without its fence,
-    /// and gets [`PeerResponse::Done`].
+    /// See [`RestartTicketRequest`](crate::pb::RestartTicketRequest). Unlike the others, it does
+    /// not tell the receiver which ring the sender knows. Gets [`PeerResponse::Done`].
     RestartTicket {
         /// The node whose ticket it is.
         node: NodeId,

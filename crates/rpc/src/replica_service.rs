@@ -1,4 +1,7 @@
 //! Serves the calls of other nodes, for programs that build their own store from these crates.
+//!
+//! The *envelope* of a call names the node for which it is meant. A node's *generation* counts its
+//! starts. A *fence* tells which ring the sender knows.
 
 use std::sync::Arc;
 
@@ -59,6 +62,7 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> PeerService for ReplicaSer
 
     fn overhear_gossip(&self, message: &Message) {
         if let Some(gossip) = &self.gossip {
+            // The message was meant for another node, but may reveal a second cluster of this name.
             gossip.with(|gossip| gossip.overhear(message));
         }
     }

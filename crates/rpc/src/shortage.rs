@@ -4,7 +4,7 @@ use std::fmt;
 
 use dynamokv_storage::LogOptions;
 
-/// The share by which the sampled size of a change may be too large.
+/// The bytes that a change moves are estimated from samples, and may be too high by this share.
 const SAMPLING_ERROR: f64 = 0.2;
 
 /// A node whose disk has less free space than a membership change needs.
@@ -39,8 +39,9 @@ impl Shortage {
         })
     }
 
-    /// Returns whether the error of the sample cannot explain the shortage. The space that is kept
-    /// for compaction is left out, since compression may make up for it.
+    /// Returns whether the shortage is certain: the bytes would not fit even if the estimate is too
+    /// high. The space that is kept for compaction counts as free here, since compression may make
+    /// up for it.
     pub fn is_clear(&self) -> bool {
         self.need_bytes as f64 * (1.0 - SAMPLING_ERROR) > self.free_space_bytes as f64
     }

@@ -26,8 +26,8 @@ pub trait Codec: Send + Sync + 'static {
     /// writes itself, by [`Session::accepted`].
     const OUTLASTS_PAUSES: bool = false;
 
-    /// Returns whether the codec checks each write by [`Session::arrival`]. The server then reads
-    /// on after a pause of up to 30 s.
+    /// Returns whether the codec checks each write by [`Session::arrival`]. The server then keeps
+    /// reading from its connections after a pause of up to 30 s.
     #[doc(hidden)]
     fn refuses_late_writes(&self) -> bool {
         false

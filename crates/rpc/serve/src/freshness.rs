@@ -87,6 +87,7 @@ impl Freshness {
         if !request.method().is_write() {
             return Ok(());
         }
+        // For a retry, `unsent` reports an unknown outcome: an earlier attempt may be applied.
         self.check().map_err(|failure| request.unsent(failure))
     }
 
@@ -117,7 +118,8 @@ impl Freshness {
                 return renewed;
             }
 
-            // The settling begins only with the next heartbeat.
+            // The settling begins only when the detector's timer next runs and notices the pause.
+            // Until then it has no length to wait for, so this polls.
             let settling = pauses.map(|pauses| pauses.settling());
             let settling = settling.filter(|left| !left.is_zero());
             tokio::time::sleep(settling.unwrap_or(RENEWAL_INTERVAL)).await;

@@ -65,7 +65,8 @@ impl Drop for Guard {
             return;
         }
 
-        // Otherwise a worker could wait for itself, or two workers for each other.
+        // First release the guard of the thread that runs this. Otherwise a worker could wait for
+        // itself, or two workers for each other.
         NEEDS_TIMERS.take();
         self.1();
 

@@ -133,6 +133,8 @@ impl Server {
             slot.set_anonymous(needs_identity);
             let silent = stays_silent(caller.clone(), Arc::clone(&slot));
             // A `Freshness` without a detector never sees a pause.
+            // The connection is closed at the first pause that `open_during` sees, unless
+            // `reads_on`.
             let open_during = match C::OUTLASTS_PAUSES {
                 true => Freshness::now(None),
                 false => accepted.clone(),

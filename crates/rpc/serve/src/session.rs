@@ -2,6 +2,9 @@
 //!
 //! A *pause* is a time in which the process did not run, and a *period* the time between two
 //! pauses. A request that may have waited through a pause is *late*; see `freshness`.
+//!
+//! A connection with a *backlog* outlasts a short pause. Its period is *renewed* once all that
+//! waited has been read, and later requests are not late.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -83,7 +86,8 @@ impl Session {
         arrival.map_or_else(Freshness::default, |arrival| arrival.borrow().clone())
     }
 
-    /// Returns whether the connection ends when its late requests are answered.
+    /// Returns whether the pause was too long for a renewal, so that the connection ends when its
+    /// late requests are answered.
     #[doc(hidden)]
     pub fn ends_after_pause(&self) -> bool {
         self.accepted.last_pause() > OUTLASTS_MAX && !self.arrival().is_fresh()
@@ -99,6 +103,7 @@ impl Session {
         need: Need,
         header: impl Fn(&'static str) -> Option<&'a str> + Copy,
     ) -> Result<Access, Refusal> {
+        // An open server asks neither clients nor nodes for an identity.
         if self.guard.is_open() {
             return Ok(self.unchecked.clone());
         }

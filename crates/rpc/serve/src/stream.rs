@@ -14,8 +14,9 @@ use tokio::task::coop::{has_budget_remaining, poll_proceed};
 use crate::backlog::Drained;
 use crate::{ConnectionSlot, Freshness};
 
-/// Tokio lets other tasks run after 128 units, and takes one for a read or write of any size. A
-/// fast client of large values would keep a thread for as long as its transfer takes.
+/// Bytes that count as one unit of tokio's cooperative budget. A task yields after 128 units, and
+/// tokio itself takes only one for a read or write of any size. So a fast client of large values
+/// would keep a thread for as long as its transfer takes.
 const BYTES_PER_UNIT: usize = 8 << 10;
 const WRITE_BYTES_MAX: usize = 128 * BYTES_PER_UNIT;
 
@@ -29,7 +30,8 @@ pub struct FreshStream<S> {
     stream: S,
     accepted: Freshness,
     slot: Option<Arc<ConnectionSlot>>,
-    /// Set if the connection has a [backlog](crate::backlog).
+    /// Set if the connection has a [backlog](crate::backlog), and so outlasts a short pause. The
+    /// flag says that the last read found nothing, so that all data from before has been read.
     drained: Option<Drained>,
 }
 
@@ -50,7 +52,8 @@ impl<S> FreshStream<S> {
         Self { slot, ..self }
     }
 
-    /// With `drained`, fails only after a long pause, and notes there whether data waits.
+    /// With `drained`, reads fail only after a pause of more than 30 s, and each notes there
+    /// whether it found the connection empty.
     pub(crate) fn reporting(self, drained: Option<Drained>) -> Self {
         Self { drained, ..self }
     }

@@ -3,6 +3,11 @@
 //!
 //! A *sum* is the hash of a subtree, and a *place* is a subtree, named by the prefix of its tokens.
 //! A *fence* tells which ring the sender knows. Lists of structs travel as one list for each field.
+//!
+//! A *token* is the hash of a key. A request for sums names *parents*: places, each with the prefix
+//! length (`split`) of the subtrees whose sums are wanted. A *listing* has the hash of each record
+//! in some ranges. A *difference* answers it with the records that the asker lacks, and the tokens
+//! of those that the other replica wants.
 
 use dynamokv_antientropy::{
     Difference, ExchangeRequest, ExchangeResponse, Item, Listing, Parent, Prefix, Ranges, Sums,

@@ -179,7 +179,8 @@ pub(crate) fn forwarded_result(
     })
 }
 
-/// As [`forwarded_outcome`], for a write that may have had a deadline.
+/// As [`forwarded_outcome`], for the reply to a `PeerCall`. That can also say that the deadline of
+/// the write has passed, and what time it is.
 pub(crate) fn forwarded_reply(result: Result<PutReply, PutError>) -> pb::PeerReply {
     let outcome = match result {
         Err(PutError::DeadlinePassed { clock_ms }) => Replied::TooLateClockMs(clock_ms),

@@ -1,5 +1,8 @@
 //! Converts the messages by which a node reads a range of items from a replica to protobuf and
 //! back. A request has a *fence*, which tells which ring the sender knows.
+//!
+//! It also lists the hashes of the states that the sender has (`known`). The replica need not send
+//! those, so an item of the response may have a hash and no state.
 
 use dynamokv_coordinator::{Fence, ReplicaError};
 use dynamokv_storage::{ItemRange, StateHash};

@@ -5,6 +5,9 @@
 //! knows, and a *delta* is the state that a write merges into a copy. A copy is *marked* if its
 //! node holds it as a hint. A read may name the hash of a `known` copy, and then gets `Same` in
 //! place of an equal one.
+//!
+//! A large copy is read in *parts*. The causal context of the parts so far (`after`) tells where
+//! the next one begins. The *write id* of a delta lets a replica recognize a retry.
 
 use std::num::NonZeroUsize;
 

@@ -150,6 +150,7 @@ impl Peers {
         config: PeersConfig,
         security: ClientSecurity,
     ) -> Self {
+        // Only a server whose certificate has this role is taken for a peer.
         let security = security.requiring(Role::Node);
         Self::linked(book, config, move |endpoint, keep_alive| {
             security.watched_channel(endpoint, keep_alive)
@@ -306,7 +307,8 @@ impl Peers {
             envelope.write(request.metadata_mut());
         }
 
-        // The other connection gets progress reports on its replication stream.
+        // Progress reports arrive on a replication stream of the same connection. That for requests
+        // has one already, and the one for bulk transfers opens an empty one for this call.
         let progress_reports = needs_progress_reports.then(|| {
             let client = self.shared.pool.client(channel.clone());
             Box::pin(stream::listen(client, channel.progress.clone(), envelope))

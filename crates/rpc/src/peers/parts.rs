@@ -49,6 +49,7 @@ impl Peers {
         let progress = outcomes.map(move |(index, outcome)| match outcome {
             Ok(Some(replica_result::Outcome::State(part))) if part.more => {
                 let (read, timeout) = reads[index].clone();
+                // This read fetches its further parts by itself, and delays no other of the list.
                 Progress::alone(index, self.read_remaining(to, read, part, timeout))
             }
             outcome => Progress::Done((index, outcome.and_then(copy_of))),

@@ -112,7 +112,8 @@ impl ConnectionPool {
         Ok(room.try_acquire_many_owned(bytes).ok())
     }
 
-    /// Returns when a slow message has last moved on a connection to `address`.
+    /// Returns when bytes of a large, slow message were last seen to move to or from `address`.
+    /// Both connections note that in one place, so it suffices to look at one.
     pub(super) fn last_progress(&self, address: &str) -> Option<Instant> {
         self.open.lock().peers.get(address)?.bulk.progress.last()
     }

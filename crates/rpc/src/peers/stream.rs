@@ -266,6 +266,7 @@ impl SendQueue {
         let mut deadline = now + TIMEOUT_MAX;
         let mut requests = self.shared.requests.lock();
         if !requests.waiting.is_empty() {
+            // Requests overlap, so it pays for the next messages to wait briefly for more.
             requests.linger.note_overlap();
         }
 

@@ -1,5 +1,8 @@
 //! Decides which identity or role each gRPC method needs, and refuses the callers that lack it. The
 //! response of a stream also ends when the access token of its caller does.
+//!
+//! The *guard* has the security rules of the server. It is *open* if it asks no caller for an
+//! identity. An `Access` is what it has found out about the caller of one request.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -136,6 +139,7 @@ pub(super) fn authorized<F: Future<Output = Answer> + Send + 'static>(
     let token = token.flatten();
     let ended = token.and_then(|token| session.guard().ended(token));
     if is_stream {
+        // This tells the handler when the stream must end, for example since the server stops.
         let stopping: Stopping = session.stream_stopping().boxed().shared();
         request.extensions_mut().insert(stopping);
     }

@@ -80,6 +80,7 @@ pub(super) fn start<'a>(
         let call: pb::Call = operation.into();
         let id = call.id;
         let request = Request::try_from(call).and_then(|mut request| {
+            // This limits the request's own timeout to that of the call.
             within(&mut request, carried);
             // This takes the wait off the timeout, and fails if none is left.
             request.charge(waited)?;

@@ -95,12 +95,14 @@ impl Budgeted {
 
     async fn call(&self, routes: Routes, request: Request<Body>, charge: Charge) -> Response<Body> {
         let account = self.account.clone();
+        // The shape says where the message has lists, whose elements take memory once decoded.
         let shape = shape::of_request(request.uri().path());
         let mut request = request.map(|body| Inbound::new(body, shape, account, self.window_bytes));
         request.extensions_mut().insert(self.account.clone());
         if request.uri().path() == STORE_BATCH {
             request.extensions_mut().insert(Charges::default());
         }
+        // A batch may be a watch, whose handler releases the charges before its long wait.
         let charge = Charges::keep(request.extensions_mut(), charge);
 
         let path = request.uri().path();
@@ -122,6 +124,7 @@ impl Budgeted {
         let account = self.account.clone();
         let body = body.map_frame(move |frame| {
             let _until_the_body_ends = &charge;
+            // From here on, the encoded bytes have a charge of their own until they are sent.
             let frame = frame.map_data(|encoded| account.unsent(encoded));
             drop(reserved.take());
             frame

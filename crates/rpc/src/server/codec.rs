@@ -161,6 +161,8 @@ impl Codec for Grpc {
         let calls = service_fn(|request: Request<Incoming>| {
             let mut request = request.map(Body::new);
             if serves_peers(request.uri().path()) {
+                // While a large message of another node arrives slowly, that node is told so, and
+                // does not take this one for silent.
                 request = progress_reports.attach(request);
             }
             let request = late::guarded(request, session.arrival());

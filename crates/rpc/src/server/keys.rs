@@ -53,6 +53,7 @@ impl Listing {
             return Ok(None);
         };
         let mut request = asked.clone().into();
+        // This limits the page's own timeout to that of the call.
         within(&mut request, self.carried);
         let page = self.store.send::<Keys>(self.caller.as_ref(), request);
         let page = pb::ListKeysResponse::from(panics::caught(page).await??);

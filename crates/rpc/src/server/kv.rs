@@ -4,6 +4,10 @@
 //! The server passes what it knows of a call in the extensions: the caller (`Access`), its place in
 //! the limit of requests (`Permit`), its memory in the budget (`Account`, `Charges`), and its
 //! *arrival*, which refuses writes that may have waited while the process was paused.
+//!
+//! The *topology* tells clients which nodes store which keys. `carried` is the timeout of the gRPC
+//! call, and `within` limits that of a request to it. `stop_if_cancelled` yields once, so that the
+//! server can drop a write whose cancellation has arrived together with it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -175,6 +179,7 @@ impl KvFrontEnd {
             let arrival = arrival_of(&mut call);
 
             let mut request = call.into_inner().try_into().map_err(Into::into)?;
+            // A write whose flags say what it does becomes a `Mutation`, which names its action.
             request.operation = request.operation.into_typed();
             within(&mut request, carried);
             arrival.admit(&request)?;
@@ -298,6 +303,7 @@ impl pb::kv_server::Kv for KvFrontEnd {
         &self,
         request: Request<pb::TopologyRequest>,
     ) -> Result<Response<pb::TopologyResponse>, Status> {
+        // A gateway answers this by itself, and so must ask a node whether it accepts the caller.
         if let Some(caller) = request.extensions().get::<Access>()
             && let Err(failure) = caller.confirmed_by(self.store.as_ref()).await
         {
@@ -319,6 +325,7 @@ impl pb::kv_server::Kv for KvFrontEnd {
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
         stop_if_cancelled().await;
+        // The context of a linearizable key names a version, which becomes the write's condition.
         let request = request.map(pb::PutRequest::on_its_context);
         self.single::<_, Values, _>(request).await
     }
@@ -328,6 +335,7 @@ impl pb::kv_server::Kv for KvFrontEnd {
         request: Request<pb::DeleteRequest>,
     ) -> Result<Response<pb::DeleteResponse>, Status> {
         stop_if_cancelled().await;
+        // As for a put.
         let request = request.map(pb::DeleteRequest::on_its_context);
         self.single::<_, Values, _>(request).await
     }

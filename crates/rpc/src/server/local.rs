@@ -201,7 +201,8 @@ impl LocalChannel {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        // A proxy leaves the check of a token to the node, and its caller would get every role.
+        // This task may serve a client of a proxy, which leaves the check of its token to the node.
+        // A local call is not checked, so that client would get every role.
         if Access::is_forwarded() {
             let message = "a local client cannot call for another identity; connect by a socket";
             return Err(Failure::new(ErrorKind::Denied, Reason::Denied, message));
@@ -238,6 +239,7 @@ impl Open {
 
 impl Admitted {
     async fn batch(self, message: pb::Calls, timeout: Duration) -> Result<pb::Replies, Failure> {
+        // The work gets a little less than the timeout, so that its reply arrives in time.
         let carried = less_response_time(timeout).min(self.timeout_max);
         let replies = batch::run_all(
             &*self.store,
@@ -277,7 +279,8 @@ fn closed() -> Failure {
     Failure::new(ErrorKind::NotApplied, Reason::NotMember, message)
 }
 
-/// Clients do not retry this kind, so it also ends their watches and their waits for locks.
+/// The failure after the server was dropped. Clients do not retry its kind, so it also ends their
+/// watches and their waits for locks.
 fn stopped() -> Failure {
     let message = "the node has stopped; start a node, and use the client of that one";
     Failure::new(ErrorKind::Precondition, Reason::NotMember, message)

@@ -3,6 +3,9 @@
 //!
 //! The *envelope* of a call names its sender and the node for which it is meant. Its *fence* tells
 //! which ring the sender knows.
+//!
+//! `stop_if_cancelled` yields once, so that the server can drop a write whose cancellation has
+//! arrived together with it.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -155,7 +158,9 @@ impl<S: PeerService> pb::dynamo_rpc_server::DynamoRpc for Handler<S> {
     ) -> Result<Response<Self::ReplicateStream>, Status> {
         self.check_envelope(request.metadata())?;
         let stopping = stopping_of(&mut request);
+        // By this, the stream refuses writes that may have waited while the process was paused.
         let arrival = arrival_of(&mut request);
+        // These tell the sender that a large message of it is still arriving.
         let progress_reports = ProgressReports::of(&request);
 
         // The stream may have opened before gossip told the release of its sender.

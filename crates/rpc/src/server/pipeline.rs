@@ -57,7 +57,7 @@ pub(super) struct Pipeline<I: Stream, M: Input> {
     batches: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Operations that have started, and whose results were not sent yet.
     in_progress: usize,
-    /// They count as in progress only once they have their reply.
+    /// The waiting watches. Each counts in `in_progress` only once it has its reply.
     watches: Watches,
     /// The pause-free period in which the stream has begun. Writes are refused after a pause.
     arrival: Freshness,
@@ -204,8 +204,8 @@ where
         } else {
             self.charge.clone()
         };
-        // While the client does not read, this stream is not polled. Its other operations must end
-        // all the same, since they have reserved memory.
+        // While the client does not read, this stream is not polled. Operations that have reserved
+        // memory must end all the same, so they run in a task of their own.
         let has_own_task = charge.is_some() && self.in_progress > 1;
 
         let run = async move {

@@ -35,6 +35,7 @@ struct Screened {
 
 /// Returns the request with a body that fails at a message that is too large to decode.
 pub(super) fn screened(request: Request<Body>, budget: &Budget) -> Request<Body> {
+    // The shape says where the request has lists. It is empty if there are none.
     let shape = shape::of_request(request.uri().path());
     // tonic allocates what a header announces, and a node needs further copies to store it.
     let bytes_max = match budget.memory_limit() {
@@ -99,7 +100,8 @@ impl Screened {
             return Err(status_of(failure.into()));
         }
 
-        // tonic refuses a compressed message.
+        // A short message cannot hold enough elements to do harm, and tonic refuses a compressed
+        // one.
         let needs_check = length > HARMLESS && !self.shape.is_empty() && !is_compressed;
         self.walk = needs_check.then(|| Walk::new(self.shape, length));
         Ok(())

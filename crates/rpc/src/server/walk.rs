@@ -19,8 +19,9 @@ use super::batch::OPERATIONS_MAX;
 use super::shape::{Field, List, Shape};
 use crate::status_of;
 
-/// So many elements do no harm. Such a list passes even beyond its limit, so that its handler fails
-/// only the one operation. A message of at most as many bytes needs no check.
+/// A list of so many elements does no harm. It passes even if it exceeds its own limit, so that the
+/// handler can fail just the operation that has it, and not the whole message. Each element takes
+/// at least a byte, so a message of at most so many bytes needs no check.
 pub(super) const HARMLESS: usize = 16 << 10;
 
 /// Enough for the most operations, each with the most members.

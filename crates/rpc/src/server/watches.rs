@@ -29,7 +29,8 @@ const WATCHES_MAX: usize = 32_768;
 /// failure in place of their reply.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 
-/// Completes when the watches of a gRPC call must end; see [`Session::interruption`].
+/// Completes when the watches of a gRPC call must end, since the connection is closing or the
+/// caller has lost its access; see [`Session::interruption`].
 pub(super) type Interruption = Shared<BoxFuture<'static, Failure>>;
 
 pub(super) fn interruption_of<M>(call: &tonic::Request<M>) -> Interruption {

@@ -78,6 +78,7 @@ pub struct Diagnosis {
 type States = BTreeMap<String, &'static str>;
 
 impl Diagnosis {
+    /// `shares` is a node's description of the ring and of its open and pending membership changes.
     /// Without a `ring`, the sentence does not say how many replicas are left.
     pub fn new(
         reports: &[Report<'_>],
@@ -211,8 +212,8 @@ fn running<'a>(
 
 /// Returns the ids of the nodes that run, and that the largest side of a cut takes to be down.
 ///
-/// Nodes notice a cut one by one. So a side counts only once all its nodes agree, and a minority
-/// only if no node reaches more members.
+/// Nodes notice a cut one by one. So a side counts only once all its nodes miss the same others. A
+/// side with fewer than half of the nodes counts only if no node reaches more members.
 fn cut_off<'a>(reports: &'a [Report<'a>]) -> BTreeSet<&'a str> {
     let observers = running(reports).filter(|(member, _)| member.in_ring);
     let ids = BTreeSet::from_iter(observers.clone().map(|(member, _)| member.node.as_str()));
@@ -308,6 +309,7 @@ fn problems(reports: &[Report<'_>], states: &States) -> Vec<Problem> {
             .problems
             .iter()
             .filter(|problem| problem.kind != "down" && !answer.is_of_start(problem));
+        // The rank is the position in the node's own list. It orders problems of the same severity.
         for (rank, problem) in reported.enumerate() {
             let new = || Problem {
                 kind: problem.kind.clone(),

@@ -1,4 +1,5 @@
 //! Merges the events that the nodes have seen into one history of the cluster.
+//! An *order* is an admin command.
 
 use std::collections::HashMap;
 
@@ -91,8 +92,9 @@ pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
             _ => ("once", Some(format!("{} {}", event.time_ms, event.text))),
         };
 
-        // After a start, being down is news again. Being back is not: a node may note its start
-        // after the first of the others has seen it.
+        // After a start, the next `down` is a new event even if no `back` came between. An earlier
+        // `back` is not forgotten likewise: another node may have reported it just before this one
+        // noted its own start, and later reports of it must still be merged.
         if event.kind == "start" {
             let live = ("live", event.node.clone());
             if last

@@ -10,8 +10,8 @@ use crate::Cluster;
 use crate::cluster::method;
 
 impl Cluster {
-    /// Returns the members that lack the free space for their shares. One that does not report it
-    /// is left out.
+    /// Returns the members that lack the free space for the bytes that `shares` plans for them. A
+    /// member that does not report its free space is left out.
     #[doc(hidden)]
     pub async fn shortages(&self, members: &[Member], shares: &[PlannedShare]) -> Vec<Shortage> {
         let needs: BTreeMap<&String, u64> = shares

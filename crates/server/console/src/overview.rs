@@ -30,7 +30,7 @@ pub(crate) struct Overview {
     nodes: BTreeMap<String, Seen>,
     curves: Curves,
     events: Vec<Event>,
-    /// The ring, after the version of the topology from which it was computed.
+    /// The version of the topology, and the ring that was computed from it.
     ring: Option<(u64, Option<PartitionRing>)>,
     /// The member with which the next look begins.
     turn: usize,
@@ -63,8 +63,10 @@ pub(crate) struct Shown<'a> {
     replicas: u32,
     /// Another number of replicas that is requested.
     replicas_asked: Option<u32>,
+    /// The drawing of the ring: the owners of evenly spread partitions, as indexes of `members`.
     arcs: Vec<Vec<usize>>,
     change: Option<Value>,
+    /// The membership changes that are requested (*wishes*), and have not started.
     pending: Vec<Value>,
     backup: Option<Value>,
     points: Vec<Point>,
@@ -261,7 +263,8 @@ impl Overview {
         let last = (state != "up")
             .then(|| self.events.iter().rfind(is_news))
             .flatten();
-        // The others may have taken it to be down while it was only cut off.
+        // The others may have taken it to be down while it was only cut off, and still answered
+        // this console. So it is down since its last answer at the earliest.
         let seen = self.nodes.get(&member.node).filter(|_| answer.is_none());
         let since_ms = |event: &Event| event.time_ms.max(seen.map_or(0, |seen| seen.answered_ms));
 

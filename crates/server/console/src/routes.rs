@@ -3,6 +3,9 @@
 //! A *viewer* is a user of the page. The console asks the nodes under its own identity, and shares
 //! their answers among viewers, so the routes check the roles of each viewer themselves. `site`
 //! serves the files, and keeps the pages of other hosts away.
+//!
+//! *Spares* are the consoles of other members, to which a page turns if its own dies. *Survival* is
+//! the report of what the loss of each zone would cost.
 
 use std::io;
 use std::sync::Arc;
@@ -317,7 +320,8 @@ async fn preview(State(shared): With, Query(planned): Query<Planned>) -> Answer 
         .await?;
     let survival = cluster.ask_any(Some(request), operator::survival).await?;
 
-    // A change in progress has used a part of the free space that it needs.
+    // A change in progress has already used a part of the free space that it needs, so the check
+    // would report a false shortage.
     if !is_in_progress {
         let shortages = cluster
             .shortages(&cluster.members().await?, &of.nodes)

@@ -88,6 +88,7 @@ impl Top {
 
         for setting in settings.iter().filter(|setting| setting.set) {
             if let Some(name) = KeyspaceSettings::keyspace_of(&setting.name) {
+                // Some settings of a keyspace are listed under names of their own. This adds them.
                 let all = KeyspaceSettings::from_listing(name, &setting.value, value_of);
                 let words = all.map_or_else(|_| setting.value.clone(), |all| all.to_string());
                 sums.entry(name.to_owned()).or_default().settings = Some(words);
@@ -130,6 +131,7 @@ impl Top {
                 .map(|of| of.counted_ms_ago)
                 .max()
                 .unwrap_or(0),
+            // With a fraction of a copy, some partitions were counted more often than others.
             is_estimate: copies.fract() > 0.0,
             unreachable: Vec::new(),
         }

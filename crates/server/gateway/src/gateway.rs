@@ -106,6 +106,7 @@ impl Gateway {
         }
         // The gateway passes the access tokens of its clients on to the nodes.
         let forwards_plainly = guard.clients != TlsMode::Off && guard.nodes != TlsMode::Required;
+        // `leaves_open` holds here for a seed on another machine.
         if forwards_plainly
             && config
                 .seeds
@@ -247,6 +248,7 @@ impl Grpc {
         let server = RunningServer::spawn(builder, listener, async move {
             upstream.connected().await;
             loop {
+                // Clients refuse a certificate that has expired, or is not meant for a server.
                 let has_certificate = !guard.has_expired() && !guard.lacks_server_auth();
                 health.set_ready(has_certificate && upstream.check_ready().await.is_ok());
                 tokio::time::sleep(CHECK_EVERY).await;

@@ -36,6 +36,7 @@ impl Scrape {
 
 impl AdminTarget for Scrape {
     async fn ready(&self) -> Result<(), String> {
+        // Clients refuse a certificate that has expired, or is not meant for a server.
         if self.guard.has_expired() || self.guard.lacks_server_auth() {
             return Err(self.certificate_problem().unwrap_or_default());
         }
@@ -53,6 +54,7 @@ impl AdminTarget for Scrape {
             .collect()
     }
 
+    /// A gateway cannot check access tokens, so the nodes confirm the callers of `/metrics`.
     fn confirming(&self) -> Option<&dyn Store> {
         Some(&self.upstream)
     }

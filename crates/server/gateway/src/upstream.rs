@@ -93,6 +93,7 @@ impl Upstream {
     }
 
     /// Tries the requests in one message for each node, and then sends each unanswered one alone.
+    /// The client makes that first try only if all of them are reads by Redis commands.
     async fn call_together<'a>(
         &'a self,
         caller: &'a dyn Caller,
@@ -128,6 +129,7 @@ impl Upstream {
             let method = request.method();
             let began = Instant::now();
             let is_probe = Probe::of(&request).is_some();
+            // `Some` for a watch, whose memory counts against a limit while it waits.
             let waiter = self.waiters.admit(&request)?;
             let is_validation = is_validation(&request);
             let outcome = match self.client() {
@@ -142,8 +144,9 @@ impl Upstream {
             // A refusal with the cluster's clock is a normal step, by which a client learns that
             // clock. Only the attempt that follows is counted.
             let tells_clock = matches!(&outcome, Err(failure) if failure.clock_ms.is_some());
+            // A successful validation was already counted, as the read that it checks.
             let is_counted = is_validation && outcome.is_ok();
-            // The wait of a watch is no latency.
+            // A probe only asks for the health of a node, and the wait of a watch is no latency.
             if !is_probe && waiter.is_none() && !tells_clock && !is_counted {
                 self.requests.note(method, &outcome, began.elapsed());
             }

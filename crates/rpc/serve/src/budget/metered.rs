@@ -3,6 +3,8 @@
 //! A request first reserves the size that `forecast` predicts, as a *charge* on the *account* of
 //! its connection. When the reply is there, the charge is *settled*: set to the real size. A read
 //! whose reply is larger and finds no room drops that reply, waits for room, and runs again.
+//!
+//! The *purpose* of a charge is `Read` while the size of the reply is unknown, and else `Reply`.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -94,6 +96,7 @@ struct Batch<'a> {
 impl MeteredCall<'_> {
     /// Puts a request into `admitted` if its reply has room now, and otherwise into `waiting`.
     fn admit(&mut self, index: usize, mut request: Request, estimate: Estimate, since: Instant) {
+        // The budget counts replies by keyspace, so that one cannot take all room from the others.
         self.metered.account.set_keyspace(request.keyspace());
         let mut reserved = Reserved {
             index,
@@ -111,6 +114,8 @@ impl MeteredCall<'_> {
         let admission = async move {
             match wait(&mut reserved.charge, estimate.bytes, &mut request, since).await {
                 Ok(()) => Ok((request, reserved)),
+                // For a retried write, `unsent` reports an unknown outcome: an earlier attempt may
+                // have been applied.
                 Err(failure) => Err((index, request.unsent(failure))),
             }
         };
@@ -278,6 +283,7 @@ async fn wait(
     if is_write && waited > longest {
         return Err(charge.refuse(bytes).into());
     }
+    // This charges time, not memory: it shortens the timeout, and fails if none is left.
     request.charge(waited)
 }
 
