@@ -87,7 +87,8 @@ impl Freshness {
         if !request.method().is_write() {
             return Ok(());
         }
-        // For a retry, `unsent` reports an unknown outcome: an earlier attempt may be applied.
+        // For a retry that asks for the outcome of all its attempts, `unsent` makes the failure an
+        // unknown outcome.
         self.check().map_err(|failure| request.unsent(failure))
     }
 

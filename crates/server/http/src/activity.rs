@@ -38,6 +38,7 @@ pub(crate) struct ActiveRequest(Arc<Activity>);
 impl Activity {
     pub(crate) fn new(slot: Arc<ConnectionSlot>) -> Self {
         let mut head_buffer = slot.account().charge(Purpose::Request);
+        // Only the client can release this memory, so its connection may be closed if it stalls.
         head_buffer.set_awaits_client(true);
         let state = State {
             head_bytes: 0,
@@ -76,6 +77,7 @@ impl Activity {
         state.head_bytes += bytes;
 
         let buffer_bytes = state.head_bytes.next_power_of_two();
+        // A buffer of up to four reads is not charged.
         if buffer_bytes > state.head_buffer.bytes().max(4 * READ_BYTES_MAX) {
             state.head_buffer.reserve_now(buffer_bytes)?;
         }

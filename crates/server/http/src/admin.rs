@@ -38,7 +38,7 @@ pub trait AdminTarget: Clone + Send + Sync + 'static {
     }
 
     /// The store that [confirms](Store::confirm) the callers of `/metrics`, if the server cannot
-    /// check them by itself.
+    /// check them by itself. A gateway, for example, must ask a node whether a token is valid.
     fn confirming(&self) -> Option<&dyn Store> {
         None
     }
@@ -77,8 +77,8 @@ async fn rolloutz<W: AdminTarget>(State(target): State<W>) -> (StatusCode, Strin
 }
 
 async fn readyz<W: AdminTarget>(State(target): State<W>, headers: HeaderMap) -> Response {
-    // Any caller may ask, so the answer has only addresses that the caller knows.
-    // A caller may list addresses, to learn which of them are members.
+    // A caller may list addresses in this header, to learn which of them are members. The route
+    // needs no identity, so the answer reveals no address that the caller has not named.
     let members = headers.get(MEMBERS_HEADER).map(|asked| {
         let known = target.member_addresses();
         let is_member = |asked: &&str| known.iter().any(|known| is_same_address(asked, known));

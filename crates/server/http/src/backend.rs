@@ -2,6 +2,10 @@
 //! and within the memory budget of its connection.
 //!
 //! A *charge* is memory that a buffer takes from that budget, on the *account* of the connection.
+//!
+//! A *ticket* is an idempotency key: the name of a reusable *slot*, and a rising number. A
+//! linearizable key remembers the last write of each slot, so a slot is reused only once the
+//! outcome of its write is known.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;

@@ -51,7 +51,8 @@ pub(crate) struct Http {
     pub(crate) store: Option<Arc<dyn Store>>,
 }
 
-/// What keeps the pages of other hosts from a port.
+/// What keeps the web pages of other hosts from a port: a list of allowed names, or a *site*, such
+/// as the console, which sees each request first and may answer it.
 pub(crate) enum Front {
     Hosts(AllowedHosts),
     Site(Arc<dyn Site>),
@@ -171,7 +172,9 @@ impl Http {
         }
 
         let rest = request.body().clone();
+        // After a long pause of the process, the connection closes with this response.
         let is_last = session.ends_after_pause();
+        // By this, the routes refuse a late write.
         request.extensions_mut().insert(session.arrival());
 
         // The cluster is checked before the caller, whose token another cluster would not know.
@@ -182,6 +185,8 @@ impl Http {
             .map(|id| id.as_bytes());
         let answer = match (cluster_id::check(named, || cluster), &self.front) {
             (Err(failure), _) => {
+                // Name the cluster that this one has replaced by a restore, so that the clients of
+                // that one can change over.
                 let predecessor = self.store.as_ref().and_then(|store| store.predecessor());
                 let header = predecessor.map(|id| [(PREDECESSOR_HEADER, cluster_id::format(id))]);
                 std::future::ready(Ok((header, Problem::from(failure)).into_response())).boxed()
@@ -270,6 +275,7 @@ impl Http {
             }
         };
         let watched = watched_keyspace(request.uri());
+        // A watch ends early if the connection is closing, or its caller loses its access.
         let interruption = watched.is_some().then(|| session.interruption(header));
 
         request.extensions_mut().insert(session.caller().clone());

@@ -53,7 +53,7 @@ impl Conditions {
 
     pub(crate) fn of_read(headers: &HeaderMap) -> Result<Self, Failure> {
         let mut conditions = Self::parse(joined(headers, IF_MATCH).as_deref(), None)?;
-        // The whole value is a correct answer to a cache, whatever it has sent.
+        // A malformed `if-none-match` is ignored: the whole value is always a correct answer to it.
         let cached = joined(headers, IF_NONE_MATCH);
         conditions.if_none_match = cached.and_then(|text| Tags::parse(&text));
         Ok(conditions)
@@ -72,7 +72,8 @@ impl Conditions {
 
     /// Adds that the key must be as it was read, if the context is that of a linearizable key.
     pub(crate) fn with_context(mut self, context: &[u8], path: &KeyPath) -> Self {
-        // Earlier releases name a version for a missing key too, and clients send that with `*`.
+        // With `if-none-match: *` the context is ignored. Earlier releases name a version in the
+        // context of a missing key too, and clients send that back when they create the key.
         if path.sort.is_none() && self.if_none_match != Some(Tags::Any) {
             self.seen = version_in(context, &path.keyspace, &path.key);
         }
@@ -129,7 +130,8 @@ impl Conditions {
             // This takes the time of the earlier attempts off the timeout.
             attempt.charge(waited)?;
             if let Operation::Mutation(mutation) = &mut attempt.operation {
-                // A key knows a write again by its idempotency key together with its version.
+                // A key recognizes a retry by its idempotency key together with the version that it
+                // requires. This loop may require another version in a retry.
                 if only.is_none() && !mutation.attempt.idempotency_key.is_empty() {
                     return Err(Failure::malformed(
                         "idempotency-key: the condition allows several versions, so a retry could \
@@ -138,6 +140,7 @@ impl Conditions {
                     .into());
                 }
                 mutation.if_version = Some(version);
+                // A write that requires `NO_VERSION` is never applied, so it counts as no retry.
                 mutation.attempt.repeated &= version != NO_VERSION;
             }
 

@@ -187,6 +187,8 @@ pub(crate) async fn delete_range(
             "{name}: a range has none; delete a single item by `keys/KEY?sort=SORT`"
         )));
     }
+    // Refuse an idempotency key that the caller has chosen. Nothing remembers it for a range, so a
+    // retry would delete newer items too.
     retry::attempt(retry::idempotency_key(&headers)?, false, None)?.check_removal()?;
 
     let mut range = DeleteRange::default();
@@ -194,6 +196,7 @@ pub(crate) async fn delete_range(
     (range.from, range.to) = cursor::rest_of_range(bounds, false, &options.cursor)?;
     range.read_quorum = options.r;
     let mut request = KeyPath::of(&uri)?.request(range, options.w, options.timeout_ms);
+    // For the same reason, the delete gets the deadline of the headers.
     retry::limit_removal(&mut request, &headers)?;
 
     let deleted: Deleted = backend.send(request).await?;

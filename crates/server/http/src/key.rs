@@ -194,13 +194,14 @@ pub(crate) async fn put_key(
 
     // The body comes last, so that a request with a wrong header is refused before its upload.
     let bytes_max = backend.limits().value_bytes_max;
+    // The body counts against the memory budget until this is dropped.
     let mut charge = backend.charge(Purpose::Request);
     if let Action::Put(put) = &mut mutation.action {
         put.value = body::read(body, &uri, "a value", bytes_max, &mut charge).await?;
     }
 
     let mut request = options.request(path, mutation);
-    // The time for the body counts towards the timeout.
+    // This takes the time for which the body was read off the timeout.
     request.charge(received.elapsed())?;
     let reply = conditions.write(&backend, request).await?;
     Ok(etag::tagged(written(&reply, &headers), reply.version))
@@ -226,6 +227,7 @@ pub(crate) async fn touch_key(
     let context = context::of_request(&headers)?;
     let mutation = options.mutation(Action::Touch { ttl: options.ttl() }, &headers)?;
     let conditions = Conditions::of_write(&headers)?.with_context(&context, &path);
+    // A touch can use a context only as a condition, which that of a linearizable key has become.
     mutation.action.check_unused(&[
         ("context", !context.is_empty() && conditions.is_empty()),
         ("replace", options.replace),
@@ -300,6 +302,7 @@ async fn delete_all(
     let idempotency_key = retry::idempotency_key(headers)?;
     delete.attempt = retry::attempt(idempotency_key, options.repeated, options.age_ms)?;
     let mut request = options.request(path, delete);
+    // A delayed attempt would delete newer data, so the delete gets the deadline of the headers.
     retry::limit_removal(&mut request, headers)?;
 
     let deleted: Deleted = backend.send(request).await?;

@@ -71,6 +71,7 @@ pub(crate) async fn create_keyspace(
     let options: Options = query(&uri)?;
     let keyspace = path::keyspace(&uri)?;
 
+    // The body counts against the memory budget until this is dropped.
     let mut charge = backend.charge(Purpose::Request);
     let body = batch::read_json(&backend, &uri, body, "a request", &mut charge).await?;
     let Json(new) = match body.is_empty() {
@@ -85,7 +86,8 @@ pub(crate) async fn create_keyspace(
 
     match backend.send::<Values>(request).await {
         Ok(_) => Ok(Json(CreatedKeyspace { keyspace })),
-        // It travels as a read, but a gateway's attempt without an answer may have created it.
+        // A creation travels as a read, whose failure says "not applied". But an attempt of a
+        // gateway that got no answer may have created the keyspace, so the outcome is unknown.
         Err(failure) if failure.kind == ErrorKind::NotApplied => Err(failure.into_unknown().into()),
         Err(failure) => Err(failure.into()),
     }

@@ -55,6 +55,7 @@ pub(crate) async fn post_key(
     let context = context::of_request(&headers)?;
     let conditions = Conditions::of_write(&headers)?.with_context(&context, &path);
     let mutation = options.mutation(&headers, &conditions)?;
+    // A context can serve here only as a condition, which that of a linearizable key has become.
     let is_unused = !context.is_empty() && conditions.is_empty();
     mutation.action.check_unused(&[("context", is_unused)])?;
 
@@ -178,6 +179,7 @@ impl Settled {
                 version: reply.version,
                 value: number(&reply),
             }),
+            // The key itself has refused the write, which holds for all its attempts.
             Err(failed) if failed.failure.is_final() => Ok(Self::default()),
             Err(failed) => Err(failed),
         }

@@ -95,8 +95,9 @@ pub(crate) fn check_key(field: &str, mutation: &Mutation) -> Result<(), Failure>
     Ok(())
 }
 
-/// Returns the failure of a request that was refused before it was parsed. If it is a retry, its
-/// refusal says nothing about earlier attempts; see [`dynamokv_api::Request::unsent`].
+/// Returns the failure of a request that was refused before it was parsed. With `age_ms` or
+/// `settle`, the caller asks about all attempts, and an earlier one may be applied. The outcome is
+/// then unknown; see [`dynamokv_api::Request::unsent`].
 pub(crate) fn unparsed(uri: &Uri, failure: Failure) -> Failure {
     let has = |name| query_value(uri, name).is_some();
     if has("age_ms") || has("settle") {

@@ -103,8 +103,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
-    /// hyper writes its own error response alone, and while no request is being answered. A stored
-    /// value may look the same.
+    /// Replaces an error response of hyper. A stored value may look the same, so it must also come
+    /// in a write of its own, and while no request is being answered.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

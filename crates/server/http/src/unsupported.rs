@@ -31,8 +31,8 @@ fn check_coding(method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Refuses conditions, for the routes of many keys or items. Those of a cache are ignored, since
-/// the whole response is correct for it.
+/// Refuses conditions, for the routes of many keys or items. On a read, only `if-match` is refused.
+/// A cache may send the others, and the whole response is a correct answer to it.
 pub(crate) async fn refuse_conditions(request: Request, next: Next) -> Result<Response, Problem> {
     check_conditions(request.method(), request.headers())?;
     Ok(next.run(request).await)

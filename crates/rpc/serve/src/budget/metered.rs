@@ -114,8 +114,8 @@ impl MeteredCall<'_> {
         let admission = async move {
             match wait(&mut reserved.charge, estimate.bytes, &mut request, since).await {
                 Ok(()) => Ok((request, reserved)),
-                // For a retried write, `unsent` reports an unknown outcome: an earlier attempt may
-                // have been applied.
+                // For a retry that asks for the outcome of all its attempts, `unsent` makes the
+                // failure an unknown outcome.
                 Err(failure) => Err((index, request.unsent(failure))),
             }
         };

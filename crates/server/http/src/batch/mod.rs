@@ -126,7 +126,7 @@ fn check_unused(headers: &HeaderMap) -> Result<(), Problem> {
     }
 }
 
-/// What the store has answered to an operation.
+/// What the store has answered to an operation, and which part of that the response shows.
 struct Finished {
     shown: Shown,
     reply: Result<api::Response, Failed>,
@@ -183,6 +183,8 @@ impl Run {
             let message = format!("the batch has taken {limit:?}; send this operation again");
             let kind = ErrorKind::NotApplied;
             let reason = Reason::TooLate;
+            // For a retry with `age_ms` or a settle, `unsent` makes this an unknown outcome: an
+            // earlier attempt may be applied.
             return Err(request.unsent(Failure::new(kind, reason, message)).into());
         }
         // This takes the wait off the timeout, and fails if none is left.
@@ -193,7 +195,8 @@ impl Run {
             let written = operation.conditions.write(&self.backend, request).await?;
             return Ok(written.into());
         }
-        // Of the remaining operations, only a `delete_all` has such a deadline.
+        // Of the remaining operations, only a `delete_all` takes a deadline. It deletes what it
+        // finds, so a delayed attempt would delete newer data.
         if let Some(deadline_ms) = request.operation.deadline_of_removal() {
             *deadline_ms = self.deadline_ms;
             return Ok(self.backend.send::<Deleted>(request).await?.into());

@@ -181,7 +181,8 @@ impl Fields {
         let conditions =
             Conditions::parse(self.if_match.as_deref(), self.if_none_match.as_deref())?
                 .with_context(&context, &path);
-        // Other writes replace no values, so a context can serve them only as a condition.
+        // Only a put or a delete replaces the values that a context covers. Other writes can use a
+        // context only as a condition, which `with_context` has made of that of a linearizable key.
         let replaces = matches!(self.op, Op::Put | Op::Delete);
         if !replaces && !context.is_empty() && conditions.is_empty() {
             let message = "context: not allowed with this `op`, unless the key is linearizable";

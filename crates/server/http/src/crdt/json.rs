@@ -82,8 +82,10 @@ pub(crate) async fn serve(
     )?;
     let options = query(&uri)?;
     let keyspace = path::keyspace(&uri)?;
+    // Against cross-site request forgery: a browser must declare its body as JSON.
     batch::check_origin(&headers)?;
 
+    // The body counts against the memory budget until this is dropped.
     let mut charge = backend.charge(Purpose::Request);
     let body = batch::read_json(&backend, &uri, body, "a request", &mut charge).await?;
     let call = body::decode(body.len(), move || parse(&body, keyspace)).await??;

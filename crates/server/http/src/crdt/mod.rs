@@ -96,8 +96,9 @@ impl Call {
         };
         let mut request = self.path.request(crdt, quorum, options.timeout_ms);
         request.mode = options.mode.into();
+        // A write gets the deadline of the headers, after which a delayed attempt is refused.
         retry::limit_removal(&mut request, headers)?;
-        // The time for the body counts towards the timeout.
+        // This takes the time for which the body was read off the timeout.
         request.charge(received.elapsed())?;
         let found: Elements = backend.send(request).await?;
 

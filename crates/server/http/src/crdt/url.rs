@@ -89,6 +89,7 @@ async fn serve(
     let options = query(&uri)?;
     let parameters: Parameters = query(&uri)?;
     if method == Method::POST {
+        // A browser sends a plain `POST` to any host, so it must declare this one as JSON.
         batch::check_origin(&headers)?;
     }
 
@@ -116,6 +117,7 @@ async fn serve(
         _ => Op::List,
     };
 
+    // The body counts against the memory budget until this is dropped.
     let mut charge = backend.charge(Purpose::Request);
     let entries = if op == Op::Put && kind == Some(Kind::Map) {
         let name = only_field(&names)?;

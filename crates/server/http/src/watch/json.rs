@@ -70,6 +70,7 @@ pub(crate) async fn serve(
     path::check_parameters(&uri, OPTIONS)?;
     let options = query(&uri)?;
     let keyspace = path::keyspace(&uri)?;
+    // Against cross-site request forgery: a browser must declare its body as JSON.
     batch::check_origin(&headers)?;
     // The headers would keep the buffer of the connection while the watch waits.
     drop(headers);

@@ -1,5 +1,8 @@
 //! Runs watches over HTTP, as long polls. A request comes as a [`url`], or as [`json`] if it is too
 //! long for one. Both become a [`Call`], and have the same [`result`].
+//!
+//! A *watch* is a read that waits until its result changes. Its *token* records the result that the
+//! caller has seen.
 
 pub(crate) mod json;
 pub(crate) mod parking;
@@ -98,6 +101,7 @@ impl Call {
         InTurn(in_turn): InTurn,
     ) -> Result<Response, Problem> {
         self.check_unused()?;
+        // A token is encoded like a causal context, in base64.
         let token = context::parse("token", self.token.take().unwrap_or_default().as_bytes());
         let token = token.map_err(|_| Problem::bad_request(BAD_TOKEN))?;
 

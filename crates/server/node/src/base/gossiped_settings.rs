@@ -7,7 +7,8 @@ use dynamokv_gossip::{Gossip, RingRules};
 /// Key of the [`ClusterSettings`] that are in force on the node.
 pub(crate) const KEY_SETTINGS: &str = "settings";
 
-/// What the settings demand of membership changes.
+/// What the settings demand of membership changes: the number of replicas, and that a removal waits
+/// if it would cost linearizable keys the majority of their owners.
 pub(crate) const RING_RULES: RingRules = RingRules {
     replicas: |gossip| gossip.settings().replicas(),
     needs_most_owners: has_linearizable,
@@ -33,7 +34,7 @@ impl GossipedSettings for Gossip {
 }
 
 fn has_linearizable(gossip: &Gossip) -> bool {
-    // A member that has not caught up may not know of linearizable keys.
+    // The settings of all live members count, since this one may not know of such a keyspace yet.
     let live = gossip.members().filter(|state| gossip.is_live(state.id));
 
     // Nearly always, all nodes have the same text.

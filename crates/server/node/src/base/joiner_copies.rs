@@ -1,11 +1,13 @@
 //! Decides whether a node may still hand over the copies that it took for a join that was then
 //! aborted.
 //!
-//! Tombstones do not wait for such a node. They stay for the grace time after the abort, so until
-//! then it can hand its copies over. Later, these could bring deleted keys back. The node then
-//! deletes them unsent, which loses nothing: the old ring had every acknowledged write.
+//! The members delete tombstones without waiting for such a node. They keep them for the grace time
+//! after the abort, so until then it can hand its copies over. Later, these could bring deleted
+//! keys back. The node then deletes them unsent, which loses nothing: the old ring had every
+//! acknowledged write.
 //!
-//! A node that has [rejoined](crate::rejoin) may have the only copy of a write. It stops instead.
+//! A node that has [rejoined](crate::rejoin), with its data from before a removal, may have the
+//! only copy of a write. It stops instead.
 //!
 //! `planted::is` enables a deliberate bug in tests, and is false otherwise.
 
@@ -17,7 +19,8 @@ use dynamokv_storage::planted;
 use crate::base::Base;
 use crate::base::saved_state::{self, JoinStart};
 
-/// Notes the time after which this node, which is no member, takes its copies. Not synced.
+/// Saves the time after which this node, which is no member, takes its copies. Not synced.
+/// `is_in_change` says whether the ring of the open membership change has this node.
 pub(crate) fn note_start(base: &Base, is_in_change: bool) -> Result<(), Error> {
     let start = JoinStart {
         at_ms: base.clock.machine_ms(),

@@ -177,8 +177,8 @@ impl Keyspaces {
     }
 
     /// Returns the settings for a request of a client, and the present incarnation if it is not the
-    /// first. The keyspace of a Redis database counts as empty until a Redis client creates it, and
-    /// refuses only a plain write.
+    /// first. The keyspace of a Redis database counts as empty until a Redis client creates it.
+    /// Until then, only a *plain* write is refused here: one of a value, not by a Redis command.
     ///
     /// # Errors
     /// Why clients may not use the keyspace now.
@@ -248,7 +248,7 @@ impl Keyspaces {
         self.table.load().settings(name)
     }
 
-    /// Returns whether R of a keyspace is `local`.
+    /// Returns whether R of a keyspace is `local`: a majority of the replicas in this node's zone.
     pub(crate) fn reads_locally(&self, keyspace: &Keyspace) -> bool {
         self.of_reads(keyspace.as_str()) == Some(ZoneQuorum::Local)
     }
@@ -338,8 +338,9 @@ pub(crate) fn resolve(settings: &KeyspaceSettings, state: State) -> State {
     }
 }
 
-/// Returns the write options of a delete that takes the place of the values that `context` covers.
-/// Where the last writer wins, its tombstone then hides no value that these did not hide.
+/// Returns the write options of a delete of just the values that `context` covers. Where the last
+/// writer wins, the delete gets the time of the latest of them, and not the present time. So its
+/// tombstone hides no value that these did not hide.
 pub(crate) fn in_place(state: &State, context: &CausalContext) -> WriteOptions {
     let mut write_options = WriteOptions::default();
     // Only writes under last-writer-wins have a cut: the time before which they remove all values.

@@ -19,6 +19,7 @@ fn owners(view: &View) -> usize {
 
 /// Returns the error for a lost key. `damage` is the error of the store.
 pub(crate) fn error(node: NodeId, damage: &str) -> Error {
+    // Cut off the store's advice to repair the record from another replica.
     let damage = older_peers::damage_in(damage).unwrap_or(damage);
     let message = format!(
         "{damage}, and no replica has a copy: write or delete the key (`dynamokv put`, \
@@ -57,7 +58,8 @@ pub(crate) fn context(me: NodeId) -> CausalContext {
     context
 }
 
-/// Returns the hash by which a node lists a lost key. No other owner has the same.
+/// Returns the hash by which a node lists a lost key, in place of that of its state. No other owner
+/// has the same, so the copies never seem to agree.
 pub(crate) fn hash(me: NodeId) -> StateHash {
     StateHash(me.0.into())
 }

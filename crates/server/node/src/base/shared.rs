@@ -42,7 +42,8 @@ pub(crate) struct Base {
     pub(crate) subscribers: Arc<Subscribers>,
     /// What does not work now.
     pub(crate) problems: Arc<Problems>,
-    /// Held during the second attempt of [`run_until_stalled`](Self::run_until_stalled).
+    /// Lets only one background operation at a time go on beyond its timeout, on a slow link; see
+    /// [`run_until_stalled`](Self::run_until_stalled).
     pub(crate) slow_operation: tokio::sync::Mutex<()>,
 }
 
@@ -71,7 +72,7 @@ impl Base {
         self.cluster.view().stores(self.me, key.token())
     }
 
-    /// See [`Prefetcher::begin`].
+    /// Begins to load the records of these keys into the cache; see [`Prefetcher::begin`].
     pub(crate) fn begin_prefetch<'a>(
         &self,
         kind: RecordKind,
@@ -129,8 +130,9 @@ impl Base {
     pub(crate) fn smallest_write_quorum(&self, ring: &dyn Placement) -> NonZeroUsize {
         const TWO: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1);
 
-        // With fewer than N members, a quorum by name is a majority of those.
+        // With fewer than N members, each key has only as many owners as there are members.
         let owners = ring.members().len().min(ring.replication_factor());
+        // The node's default W, but at most a majority, since other nodes may have a smaller one.
         let of_nodes = self.config.quorums().acknowledged_of(owners);
 
         let table = self.keyspaces.table();

@@ -35,6 +35,7 @@ impl Base {
     /// Returns when a slow message to or from any node has last moved. O(nodes).
     fn last_progress(&self) -> Option<Instant> {
         let view = self.cluster.view();
+        // The coordinator reports no progress while a membership change waits for its operations.
         let with = |node: &NodeId| self.coordinator.last_progress(*node);
         view.live.iter().filter_map(with).max()
     }

@@ -62,7 +62,7 @@ impl Largest {
         self.set_floor(&entries);
     }
 
-    /// Forgets the keys that a whole pass over the data has not met.
+    /// Ends a whole pass over the data: forgets the keys that were neither met nor written in it.
     pub(crate) fn sweep(&self) {
         let mut entries = self.entries.lock();
         entries.retain_mut(|entry| std::mem::take(&mut entry.is_seen));

@@ -6,6 +6,9 @@
 //! that may have lost votes is a *learner* until it has caught up. A data directory is *stale* if
 //! it is too old to be used, such as an earlier copy. Functions named `stage...` only add to a
 //! batch of writes.
+//!
+//! A *refill* copies data from other owners to a node that may have lost writes. `BadMemory` is the
+//! error for an entry that cannot be decoded.
 
 #[cfg(test)]
 mod golden;
@@ -37,7 +40,8 @@ pub(crate) const CATALOG_VOTER: &str = "catalog/voter";
 const MARK: &str = "cluster/change";
 /// The removals that this node confirmed, as gossiped.
 const REMOVALS: &str = "cluster/remove";
-/// The number of replicas that comes with some of those removals, as gossiped.
+/// The new number of replicas, if one was requested together with some of those removals, as
+/// gossiped.
 const JOINT_REMOVAL: &str = "cluster/joint-removal";
 /// Not empty once this node was a member.
 const MEMBER: &str = "cluster/member";
@@ -207,8 +211,8 @@ fn pair(first: u64, second: u64) -> [u8; 16] {
     (u128::from(first) << 64 | u128::from(second)).to_be_bytes()
 }
 
-/// Marks the data directory as stale. Without the mark it would pass for the newest after enough
-/// starts.
+/// Marks the data directory as stale. Each start raises the node's count of starts, so without the
+/// mark the directory would pass for the newest after enough of them.
 pub(crate) fn save_stale_mark(store: &ObjectStore, why: &str) -> Result<(), Error> {
     Ok(store.meta_put(STALE, why)?)
 }

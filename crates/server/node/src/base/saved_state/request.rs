@@ -50,7 +50,8 @@ pub(crate) struct OrderedPlace {
 }
 
 impl OrderedPlace {
-    /// Returns the place with these settings: each value gives way to its setting if that has changed.
+    /// Returns the place that holds under the present settings. The ordered weight or zone holds
+    /// until its setting is changed, and then gives way to that.
     pub(crate) fn given(&self, configured: &WeightAndZone) -> WeightAndZone {
         let mut place = self.place.clone();
         if configured.weight != self.then_configured.weight {
@@ -111,7 +112,8 @@ pub(crate) async fn save_leaving(store: &ObjectStore) -> Result<(), dynamokv_sto
     store.wait_fsync(store.write(batch)?).await
 }
 
-/// Saves that the request is withdrawn: the node has this place again, or else leaves.
+/// Saves that the request is withdrawn. With a `place`, the node stays and has that place again.
+/// Without one, it leaves.
 pub(crate) async fn save_withdrawn(
     store: &ObjectStore,
     serial: u64,

@@ -17,7 +17,8 @@ pub(crate) use erased::DynTransport;
 
 /// All calls to other nodes.
 pub trait Transport: ReplicaTransport + GossipTransport {
-    /// Makes a background call, as [`Peers::call_peer`] does.
+    /// Makes a background call, such as one of repair, as [`Peers::call_peer`] does. The `fence`
+    /// tells the receiver which ring the sender knows.
     fn call_peer(
         &self,
         to: NodeId,

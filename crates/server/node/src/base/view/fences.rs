@@ -30,7 +30,8 @@ impl ViewPublisher {
         }
     }
 
-    /// Makes this node a source for a sender that copies ordinary records to the next ring.
+    /// Prepares this node to send ordinary records to a new owner, whose fence is `theirs`. It must
+    /// have reached `Double`, and seals that stage, so that no later write misses the new owner.
     pub(crate) fn seal_as_source(&self, theirs: &Fence) -> Result<(), ReplicaError> {
         let mark = self.check_double(theirs)?;
         if mark.stage == Stage::Double {
@@ -48,8 +49,9 @@ impl ViewPublisher {
         admitted.map_err(|_| ReplicaError::Failed(OVERTAKEN.to_owned()))
     }
 
-    /// Checks that this node refuses the quorums of the old ring alone, if the sender catches up with
-    /// votes for the next ring. Otherwise a later vote could choose a value that the sender misses.
+    /// Checks a sender that fetches this node's votes in order to vote in the next ring. This node
+    /// must have reached `Double`, and so refuse proposers that use the old ring alone. Otherwise a
+    /// later vote could choose a value that the sender misses.
     pub(crate) fn check_source_of_votes(&self, theirs: &Fence) -> Result<(), ReplicaError> {
         if theirs.lag() == Stage::Double.lag() {
             self.check_double(theirs)?;

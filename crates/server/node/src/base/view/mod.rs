@@ -92,7 +92,8 @@ impl ViewPublisher {
         let rings = gossip.with(|gossip| ClusterRings::of(gossip.ring_state()))?;
         let inputs = ViewInputs {
             mark,
-            // Seals are not saved, so a start assumes one.
+            // A sealed stage refuses senders of the stage before. Seals are not saved, so a start
+            // assumes one.
             sealed: mark,
             rings,
             allowed_ring: 0,
@@ -162,8 +163,8 @@ impl ViewPublisher {
         self.gossip.with(|gossip| gossip.given_up())
     }
 
-    /// Returns the other members in this node's zone that are up, not avoided, and not being
-    /// refilled. O(members).
+    /// Returns the other members in this node's zone that are up, not avoided by their circuit
+    /// breaker, and not being refilled. O(members).
     pub(crate) fn near_sources(&self) -> BTreeSet<NodeId> {
         let view = self.view();
         let others = view.live.iter().copied().filter(|id| *id != self.me);
@@ -178,8 +179,9 @@ impl ViewPublisher {
         self.refresh()
     }
 
-    /// Lets the view follow gossip up to the ring with this number. The partitions that this node has
-    /// gained without their data must be marked first, or it would answer "not found" for them.
+    /// Lets the view follow gossip up to the ring with this number. The partitions that this node
+    /// has gained without their data must be marked for a refill first, or it would answer "not
+    /// found" for them.
     pub(crate) fn allow_ring(&self, number: u64) {
         let mut inputs = self.inputs.lock();
         if inputs.allowed_ring < number {
@@ -336,6 +338,7 @@ fn names_in(gossip: &Gossip, before: &NodeNames) -> NodeNames {
     let present: BTreeMap<NodeId, &str> = unmet.chain(met).collect();
     let left = before.iter().filter(|(id, _)| !present.contains_key(id));
     let left = left.map(|(id, name)| (id, name, true));
+    // The flag says whether a node has left.
     NodeNames::new(left.chain(present.iter().map(|(id, name)| (*id, *name, false))))
 }
 
@@ -343,8 +346,9 @@ fn names_in(gossip: &Gossip, before: &NodeNames) -> NodeNames {
 fn snapshot(me: NodeId, gossip: &Gossip, inputs: &ViewInputs, phase: u64) -> View {
     let mut view = inputs.rings.view(me, inputs.mark);
 
-    // A change may go on without some nodes. So the fence tells this node's lag, and `required`
-    // refuses senders whose lag is too great.
+    // A change may go on without some nodes. So the fence tells this node's *lag*: how many of two
+    // steps, writing to the next ring and reading from it, it has yet to take. `required` refuses
+    // senders whose lag is too great.
     let stage = inputs.rings.stage(inputs.mark);
     let open = view.fence.number + 1;
     if let Some(stage) = stage.filter(|_| !planted::is("lag-not-told")) {

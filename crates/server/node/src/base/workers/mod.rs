@@ -5,6 +5,9 @@
 //! calls [`Worker::rest`] after each round, and returns an error to be started again. A *problem*
 //! is an entry in the list of faults that the node shows to operators. `process/tasks.rs` lists all
 //! workers.
+//!
+//! In *quarantine*, a node serves no requests until other members have checked that its disk is not
+//! outdated. A *tick* is a common moment, once a second, at which the timers of workers end.
 
 mod status;
 #[cfg(test)]
@@ -150,9 +153,9 @@ impl Worker {
         sleep(pause).await;
     }
 
-    /// Pauses for as long as the step has taken since `began`, so that a burst of work leaves half
-    /// of the time to requests, and longer if `pace` asks for that. `overdue` is how late the step
-    /// was.
+    /// Pauses for as long as a step of work has taken since `began`, so that a burst of work leaves
+    /// half of the time to requests. It pauses longer if `pace`, which watches the delay of
+    /// requests, asks for that. `overdue` is how late the step was.
     pub(crate) async fn pace(&self, pace: &Pace, began: Instant, overdue: Duration) {
         if overdue < BEHIND {
             self.pause(began.elapsed().clamp(PACE_MIN, PACE_MAX)).await;
@@ -225,7 +228,8 @@ impl Worker {
         status.unit = unit;
     }
 
-    /// Records what a task of repair has done, which keeps its own pace.
+    /// Updates the status by an event. Tasks of repair report this way, since they take their
+    /// pauses by themselves.
     pub(crate) fn follow(&self, event: Event<'_>) {
         match event {
             Event::Resting => {

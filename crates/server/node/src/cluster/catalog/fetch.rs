@@ -62,6 +62,7 @@ pub(crate) async fn run(base: &Base, catalog: &Catalog, worker: &Worker) -> Ende
 
     loop {
         if catalog.exists() {
+            // Entries expire only by a time that most clocks of the cluster confirm.
             if let Some(now_ms) = base.clock.confirmed_ms() {
                 catalog.forget(now_ms / 1_000 / FORGET_EVERY_S * FORGET_EVERY_S);
             }
@@ -96,6 +97,7 @@ pub(crate) async fn catch_up(base: &Base, catalog: &Catalog) -> bool {
 
     let cluster = &base.cluster;
     let view = cluster.view();
+    // Members that are being removed (`given_up`) are not waited for.
     let members = Members::of_catch_up(&view, cluster.given_up());
     let (own, demotions) = {
         let state = catalog.state.lock();
@@ -119,7 +121,9 @@ pub(crate) async fn catch_up(base: &Base, catalog: &Catalog) -> bool {
     answers.retain(|_, theirs| generation(theirs) == generation(&own));
     answers.insert(base.me, own);
 
-    // Requests with a later fence would pass members that refuse the quorums of `view`.
+    // If this node lagged, `members` has only the current ring, which suffices only while its
+    // members admit a lagging node. If this node has moved on meanwhile, its requests may have
+    // passed members that no longer do.
     let is_valid = view.fence.lag() == 0 || cluster.fence() == view.fence;
     let is_complete = is_valid && members.meets_every_quorum(&answers);
     if is_complete {

@@ -49,8 +49,8 @@ pub(crate) struct Response {
 /// The state of the member that answers, which decides whether its answer is a vote.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct VoterState {
-    /// Whether the member is out of quarantine, and the request has passed its fence: the requester
-    /// knows of every ring in which it needs a majority.
+    /// Whether the answer is valid at all: the member is out of quarantine, and has found that the
+    /// requester knows of every ring in which it needs a majority.
     #[prost(bool, tag = "1")]
     pub(super) counts: bool,
     /// Whether the member has all that it ever promised or accepted. Otherwise it is a learner.

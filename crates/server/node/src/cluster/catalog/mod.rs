@@ -245,9 +245,10 @@ impl Catalog {
 
         self.sync().await?;
         Ok(Response {
-            // The voter state is read after the merge. If a node has caught up from this one before
-            // the merge, and so lacks this vote, the voter state shows the membership change or the
-            // restart for which it did. The proposer then counts no outdated majority.
+            // The voter state is read after the merge. Another node may have caught up from this
+            // one before the merge, and so lack this vote. It did so for a membership change or
+            // after a restart, and the voter state then shows that. So the proposer counts no
+            // outdated majority.
             voter_state: voter_state(base, fence, flags),
             records: merged.into_iter().collect(),
             ..Response::default()
@@ -258,6 +259,8 @@ impl Catalog {
     pub(crate) fn answer_fetch(&self, base: &Base, fence: Fence, fetch: &Fetch) -> Response {
         let state = self.state.lock();
         let mut voter_state = voter_state(base, fence, state.flags());
+        // For a sender that catches up for the next ring, the answer counts only once this node
+        // refuses proposers that use the old ring alone.
         voter_state.counts &= base.cluster.check_source_of_votes(&fence).is_ok();
         let page = state.table.page(fetch);
         let digest = state.table.digest();

@@ -44,10 +44,12 @@ impl Members {
         Self { rings, given_up }
     }
 
-    /// Returns the members whose majorities a catch-up must meet. As long as the current ring
-    /// admits a node that lags (does not read from the next ring yet), each decision needs a
-    /// majority of it. The next ring is left out then: its new members and one absent member may be
-    /// a majority without a voter.
+    /// Returns the members whose majorities a catch-up must meet.
+    ///
+    /// A node *lags* until it reads from the next ring. As long as the current ring admits such a
+    /// node, each decision needs a majority of that ring, so it suffices to meet those. The next
+    /// ring is left out then: its new members and one absent member may be a majority without a
+    /// voter, which no catch-up could meet.
     pub(super) fn of_catch_up(view: &View, given_up: BTreeSet<NodeId>) -> Self {
         let mut members = Self::new(view, given_up);
         if view.fence.lag() > 0 {

@@ -141,6 +141,7 @@ async fn finish(base: &Base, metadata: &Metadata) -> Result<(), AdminError> {
     }
 
     let table = base.keyspaces.table();
+    // `upgraded` adds `redis-siblings` where the earlier release let Redis clients write.
     let lacks_flag =
         |(name, it): &(&Keyspace, &KeyspaceSettings)| it.upgraded(name.as_str()) != **it;
     let mut lacking = Vec::from_iter(table.created().filter(lacks_flag).map(|(name, _)| name));
@@ -154,7 +155,7 @@ async fn finish(base: &Base, metadata: &Metadata) -> Result<(), AdminError> {
         change(base, metadata, keyspace, next).await?;
     }
 
-    // That needs no vote, since the higher rank wins against any other value.
+    // The third step needs no vote: its entry has a higher rank, and so wins against any other.
     let name = ClusterSettings::REQUIRE_KEYSPACES;
     let proposer = Proposer::new(base, &metadata.catalog, COMMAND_WAIT);
     proposer.declare_next(name, ADOPTED_RANK, Some(ON.to_owned()));

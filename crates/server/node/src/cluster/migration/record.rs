@@ -38,7 +38,8 @@ const LAST_DROP: &str = "last-keyspace-drop";
 /// Loads and applies the saved record. Returns whether there is one.
 pub(super) fn load(base: &Base, metadata: &Metadata) -> Result<bool, Error> {
     let Some(saved) = base.store.meta_get(SAVED)? else {
-        // A member that has never saved a record has never seen a setting change.
+        // A member that has never saved a record has never seen a setting change. So it knows the
+        // keyspaces of its cluster: none was created.
         if !is_migrated(base) && saved_state::load(&base.store)?.member {
             base.keyspaces.change(|table| table.is_known = true);
         }
@@ -70,7 +71,8 @@ pub(super) async fn follow(base: &Base, metadata: &Metadata) -> Result<(), Error
 
     // A record with a catalog wins whatever its version, since its node cannot go back.
     if let Some(found) = gossip.with(|gossip| with_catalog(gossip)) {
-        // A node that has lost its disk has the empty record too.
+        // The catalog was made of this node's record if `found` is its `successor`. The empty
+        // record proves nothing, since a node that has lost its disk has that too.
         let is_whole = own.version() > 0
             && (found.version(), found.writer()) == (own.version() + 1, own.writer());
         if !is_whole {
@@ -194,6 +196,7 @@ fn entries(record: &ClusterSettings) -> impl Iterator<Item = CatalogRecord> {
         let keyspace = KeyspaceSettings::keyspace_of(name);
         let is_being_dropped = keyspace.is_some_and(|keyspace| drops.contains_key(keyspace));
         if is_being_dropped && !planted::is("unfinished-drop-forgotten") {
+            // The rank of a keyspace's entry is its incarnation, which each drop raises.
             entry.rank = 1;
         }
         CatalogRecord::of(name, entry)
@@ -238,7 +241,8 @@ fn refuse_missed_drop(
     Err(Error::OlderDisk { why: why.into() })
 }
 
-/// A drop has waited for all members, so one that has ended without this node shows an old disk.
+/// Returns whether `newer` shows a drop as finished whose data this node has not deleted. A drop
+/// has waited for all members, so this node must then run on an old disk.
 fn has_missed_drop(own: &ClusterSettings, purged: &str, newer: &ClusterSettings) -> bool {
     let last: Option<u64> = newer.get(LAST_DROP).and_then(|number| number.parse().ok());
     let unfinished = drops(newer);

@@ -19,6 +19,7 @@ pub(super) fn are_known(base: &Base) -> bool {
     let is_member = base.cluster.view().has_member(base.me);
     base.cluster.gossip().with(|gossip| {
         if is_member {
+            // The members that it reaches have answered since this start.
             gossip.is_accepted()
         } else {
             members(gossip).any(|id| gossip.member(id).is_some())
@@ -49,7 +50,8 @@ pub(super) fn check(base: &Base, metadata: &Metadata) -> Result<(), Error> {
          each with this one",
     )?;
 
-    // Such members would go on with a drop that this release leaves to the catalog.
+    // A cluster without a catalog must have no live member of 0.1.1 either. Such a member would go
+    // on with the drop of a keyspace, which this release leaves to the catalog.
     let gossip = base.cluster.gossip();
     let lacks_catalog = !metadata.catalog.exists()
         && base.keyspaces.is_known()
@@ -64,7 +66,8 @@ pub(super) fn check(base: &Base, metadata: &Metadata) -> Result<(), Error> {
     Ok(())
 }
 
-/// Refuses members from before 0.1.1, unless a switch has shut out later ones too.
+/// Makes gossip refuse members from before 0.1.1. With `format-11` on, it refuses 0.1.1 too, and
+/// that stricter requirement must not be replaced.
 pub(super) fn refuse_older(base: &Base) {
     base.cluster.gossip().with(|gossip| {
         if !gossip.settings().is_on(FORMAT_11) {

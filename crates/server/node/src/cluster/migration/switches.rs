@@ -47,13 +47,16 @@ pub(crate) fn fixed_value(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Turns on those that are not, on all members that can be reached. The others fetch the entries.
+/// Turns on the switches that are off, on all members that can be reached. The other members fetch
+/// the entries later.
 ///
-/// That needs no vote, since a higher rank wins against any command that sets a switch to `off`.
+/// That needs no vote. Each entry gets a higher *rank*, by which it wins against any command that
+/// sets the switch to `off`.
 pub(crate) async fn turn_on(base: &Base, metadata: &Metadata) {
     let catalog = &metadata.catalog;
     let is_on = |name| catalog.entry(name).value.as_deref() == Some(ON);
     let is_due = super::is_migrated(base) && catalog.exists() && base.keyspaces.is_known();
+    // With `format-11` on, no node of 0.1.1 is left to read them.
     if !is_due || is_on(FORMAT_11) {
         return;
     }

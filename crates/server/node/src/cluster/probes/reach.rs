@@ -20,7 +20,8 @@ use crate::base::Base;
 /// Gossip key of a node that has seen the cluster shrink below its quorums.
 const KEY_SHRUNK: &str = "shrunk";
 
-/// Tells all nodes, also those that join later, that the cluster is not small for being new.
+/// Tells all nodes, also those that join later, that the cluster has too few members because some
+/// have gone. It then no longer passes for a new one, whose first members count as ready.
 pub(crate) fn announce_shrunk(gossip: &mut Gossip) -> Result<bool, dynamokv_gossip::Error> {
     gossip.set_kv(KEY_SHRUNK, "yes")
 }
@@ -63,6 +64,7 @@ pub(crate) fn check_keyspace(base: &Base, keyspace: &KeyspaceSettings) -> Result
     let write = or_usual(keyspace.write_quorum, base.write_quorum());
     // It suffices that either reads or writes work.
     let quorum = read.min(write);
+    // A sloppy quorum counts any members. The others need owners of the key.
     if !keyspace.linearizable && !keyspace.strict {
         return check_count(&view, &missing, quorum);
     }
@@ -81,8 +83,9 @@ pub(crate) fn check_keyspace(base: &Base, keyspace: &KeyspaceSettings) -> Result
 /// Checks that this node reaches a majority of the owners of its keys wherever other nodes do.
 /// Members that are down for all do not count against it, since no node would serve better.
 ///
-/// If a keyspace has the quorum `local`, neither do those of other zones. They seem up in the first
-/// seconds of a cut, and the nodes and clients of a site must not turn away from it then.
+/// If a keyspace has the quorum `local`, the members of other zones do not count against it either.
+/// They seem up in the first seconds of a network partition, and the nodes and clients of this zone
+/// must not avoid this node then.
 pub(super) fn check_links(base: &Base) -> Result<(), String> {
     let view = base.cluster.view();
     let missing = missing(base, &view, PeerHealth::Silent);

@@ -63,11 +63,12 @@ impl SelfTest {
 /// fails delays no request, and has its own kinds of problems.
 async fn is_write_slow(base: &Base) -> bool {
     let store = &base.store;
+    // Work of a watchdog gets a turn even while all other blocking work hangs.
     let write = base.blocking.run_as(Duty::Watchdog, async {
         store.engine().check_free_space()?;
         let written = write_entry(store)?;
 
-        // Registers are synced in every durability mode.
+        // Writes of linearizable keys are synced in every durability mode.
         match base.keyspaces.has_linearizable() {
             true => store.wait_fsync(written).await,
             false => store.wait_durable(written).await,

@@ -40,6 +40,7 @@ pub(super) async fn count_owned(
 
     // Under a ring that this worker has missed, a partition may have been given away, deleted and
     // gained again. No tally sees such a deletion, so all is counted anew.
+    // `fence.number` counts the finished membership changes, each of which makes a new ring.
     let has_missed_ring = before
         .as_ref()
         .is_some_and(|before| view.fence.number > before.fence.number + 1);
@@ -77,7 +78,8 @@ pub(super) async fn count_owned(
     // Count the missing partitions.
     let mut reader = Reader::new(base, worker);
     for (done, &range) in missing.iter().enumerate() {
-        // The tallies follow all changes from the moment of the reader's snapshot.
+        // After `insert`, a tally follows each write in the partition. The reader then takes a
+        // snapshot, and what it counts there is added.
         let lacking = tallies.iter().filter(|(_, tally)| !tally.lock().has(range));
         let lacking: Vec<_> = lacking.collect();
         for (_, tally) in &lacking {

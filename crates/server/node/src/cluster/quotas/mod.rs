@@ -61,8 +61,8 @@ impl Quotas {
         self.tallies.load().get(keyspace)?.lock().reported()
     }
 
-    /// Keeps the meters that the settings still need, and adds the missing ones. Late keys have no
-    /// quota, but are counted in the same way.
+    /// Keeps the meters that the settings still need, and adds the missing ones. *Late keys*, which
+    /// were set aside when their keyspace was created, have no quota, but are counted too.
     pub(crate) fn apply(&self, keyspaces: &Table) {
         let known_tallies = self.tallies.load();
         let known_rates = self.rates.load();

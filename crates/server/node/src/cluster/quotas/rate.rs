@@ -23,7 +23,8 @@ pub(crate) enum Charge {
     Whole(usize),
     /// Each needs a token. After a refusal they come again one by one.
     Divisible(usize),
-    /// As `Whole`, for a write whose outcome is unknown. The debt may be that of its first attempt.
+    /// As `Whole`, for the retry of a write whose outcome is unknown. It passes despite a debt,
+    /// since its own first attempt may have made that.
     Retry(usize),
     /// The validation of a read that was charged. It takes from a bucket of its own, and is a
     /// request like any other when that is empty.

@@ -1,9 +1,10 @@
 //! Estimates the keys and bytes of a keyspace in the whole cluster, for its quota. In each *round*,
 //! about one gossip interval, every member *reports* what it has counted in its partitions.
 //!
-//! The reports of the members are exact, but seconds old. This node's own partitions are up to date,
-//! but only a sample. So the sample is scaled to the ring, and corrected by as much as the reports
-//! lie outside of all its recent values.
+//! The reports of the members are exact, but seconds old. This node's own partitions are up to
+//! date, but only a *sample*. So the estimate is the sample, scaled to the whole ring. If the
+//! reported total lies outside of the range of the last few samples, its distance from that range
+//! is the error of the sample, and is added.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -51,8 +51,9 @@ pub(crate) async fn finish(
     publish(base, metadata, &LAST.to_string(), entry).await
 }
 
-/// Stores the text of a restore if there is one, and returns the stored text. It holds for the
-/// present incarnations of the keyspaces, which are [marked](super::restores) until it is empty.
+/// Stores `text` as the checkpoint of a restore, or only reads it if `text` is `None`. Returns the
+/// stored text. It holds for the present incarnations of the keyspaces. These are
+/// [marked](super::restores) as being restored until an empty text ends the restore.
 pub(crate) async fn checkpoint(
     base: &Base,
     metadata: &Metadata,

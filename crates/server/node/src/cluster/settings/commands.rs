@@ -102,6 +102,7 @@ async fn carry_out(
             token_commands::revoke_by(base, metadata, id, proposer).await?;
             Ok(None)
         }
+        // An operator accepts that most replicas of some linearizable keys have lost their disks.
         Name::Loss => {
             majority_loss::accept(base, metadata, proposer).await?;
             Ok(None)
@@ -151,6 +152,7 @@ async fn change_keyspace(
     let ends_keys = KeyspaceCommand::of(change.value).ends_incarnation()
         || was.is_some_and(|was| was.linearizable && was.dropped.is_some());
     let deletion = Deletion::of(base, keyspace, &before);
+    // A drop or clear must reach so many members that the others cannot acknowledge a write.
     let suffice =
         |view: &View, reached: &_| !ends_keys || deletion.is_confirmed(base, view, reached);
     proposer.confirm(change.name, suffice).await?;
@@ -241,7 +243,8 @@ async fn await_creation(
     }
 
     proposer.confirm(&name, |_, _| true).await?;
-    // The keyspace has opened if it still has the settings for which it was pending.
+    // Only a keyspace with one of these settings is ever pending. If it still has one, it has
+    // opened. Otherwise its creation was withdrawn.
     if now()
         .is_some_and(|now| now.dropped.is_none() && (now.needs_new_keyspace() || now.last_writer))
     {

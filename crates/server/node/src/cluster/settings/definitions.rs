@@ -8,8 +8,9 @@ use super::names::{OFF, ON};
 /// The switch for all that release 0.1.1 would misread.
 pub(crate) const FORMAT_11: &str = "format-11";
 
-/// The rank of the entry `require-keyspaces` once the keyspaces of earlier releases are adopted.
-/// With a lower one, an operator of 0.1.1 has set it.
+/// The rank of the catalog's entry `require-keyspaces` once the keyspaces that earlier releases
+/// used without creating them are created. Of two entries, that with the higher *rank* wins. With a
+/// lower one, an operator of 0.1.1 has set it.
 pub(crate) const ADOPTED_RANK: u64 = 1;
 
 /// Greatest number of replicas: the same limit as that of a ring.

@@ -45,6 +45,7 @@ impl Deletion {
             return Self::Linearizable;
         }
 
+        // The fewest copies with which the quorum `local` can succeed in any zone.
         let local = local_copies(0, base.cluster.view().current.replication_factor());
         let quorum = match stored.settings.write_quorum {
             Some(KeyspaceQuorum::Copies(copies)) => copies.get() as usize,
@@ -72,7 +73,8 @@ impl Deletion {
         }
     }
 
-    /// Refuses a command that would end as unknown, and still delete the keys.
+    /// Refuses a drop or clear beforehand if too few members can be reached. It would otherwise end
+    /// with an unknown outcome, and still delete the keys.
     pub(super) fn check_reachable(&self, base: &Base, keyspace: &str) -> Result<(), AdminError> {
         let view = base.cluster.view();
         let reachable = reachable(base);

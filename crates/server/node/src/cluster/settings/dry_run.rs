@@ -86,6 +86,7 @@ impl<'a> DryRun<'a> {
                 Name::Token(id) if token_commands::find(metadata, id).is_none() => {
                     run.refuse(unknown(id));
                 }
+                // An operator can accept the loss of linearizable keys only if one is reported.
                 Name::Loss => {
                     if let Err(error) = majority_loss::check_reported(metadata) {
                         run.refuse(error);
@@ -111,7 +112,8 @@ pub(crate) async fn refusal<F: Future<Output = bool>>(
     changes: &[Change<'_>],
     has_keys: impl Fn(Keyspace) -> F,
 ) -> Option<AdminError> {
-    // Most commands need no message for this. An invalid one is refused when it is carried out.
+    // Try this node's own copy first, so that most commands need no message to other members. An
+    // invalid command is refused later, when it is carried out.
     let first = DryRun::of(base, metadata, changes).ok()?;
     let is_in_doubt = first.refusal.is_some() || !first.must_be_empty.is_empty();
     if !is_in_doubt || !fetch::catch_up(base, &metadata.catalog).await {

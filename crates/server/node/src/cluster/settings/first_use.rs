@@ -36,11 +36,13 @@ pub(super) type Attempts = tokio::sync::Mutex<BTreeMap<String, KeysFound>>;
 /// An attempt that failed because the keyspace has keys.
 pub(super) struct KeysFound {
     at: Instant,
-    /// The incarnation of those keys. After a drop or a clear, another attempt can succeed.
+    /// The incarnation of the keyspace that has those keys. A drop or a clear begins the next one,
+    /// in which another attempt can succeed.
     incarnation: u64,
 }
 
-/// Returns the error for a keyspace of such a name which was used without being created.
+/// Returns the error for the keyspace of a Redis database that was used without being created, and
+/// so has keys already.
 pub(crate) fn has_keys(node: NodeId, keyspace: &str) -> Error {
     let message = format!(
         "keyspace: `{keyspace}` has keys with siblings, so it cannot become linearizable; drop it, or name another one in `redis-databases`"
@@ -64,6 +66,7 @@ pub(crate) fn may_keep_siblings(keyspace: &str, settings: &KeyspaceSettings) -> 
 /// Returns whether a keyspace has the name of a database from 1 to 15, and was created by a release
 /// in which that name meant nothing.
 pub(crate) fn is_foreign(keyspaces: &Keyspaces, metadata: &Metadata, keyspace: &str) -> bool {
+    // This release marks the keyspace of such a database by a further entry when it creates it.
     let is_missing = |mark: Name<'_>| metadata.catalog.entry(&mark.to_string()).value.is_none();
     keyspaces.is_created(keyspace) && Name::database(keyspace).is_some_and(is_missing)
 }

@@ -127,6 +127,7 @@ impl InForce {
                 (Name::Restore(name), value) => self.restores.apply(name, value.as_deref()),
                 (Name::Backup(_) | Name::Database(_), _) => {}
                 (Name::Loss | Name::LossReport, _) => {}
+                // These are about membership changes, whose workers read the catalog themselves.
                 (Name::Change(_) | Name::Decisions, _) => self.cluster.wake(),
                 (Name::Origin, value) => {
                     listed.origin = value.and_then(|text| text.parse().ok()).unwrap_or_default()

@@ -4,6 +4,8 @@
 //! The *fixed* settings, the kind and `ttl-max-s`, last until a drop. Some others are *listed
 //! apart*: the value of `keyspace/NAME` in a listing of the settings lacks them. A new keyspace is
 //! *pending* while the members check that it is empty.
+//!
+//! *Late keys* are keys that were set aside, hidden from clients, when their keyspace was created.
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_redis::database_number;
@@ -101,7 +103,8 @@ impl<'a> KeyspaceCommand<'a> {
             }
             (Self::Update(words), Some(before)) => updated(before, words),
             (Self::Create(words) | Self::Replace(words) | Self::Set(Some(words)), _) => {
-                // A caller that sends back what `keyspace/NAME` lists must not lose the others.
+                // Keep the settings that are listed apart, so that a caller does not lose them by
+                // sending back what `keyspace/NAME` lists.
                 let (_, listed_apart) = before.unwrap_or_default().split();
                 changed(listed_apart, words)
             }
@@ -167,7 +170,8 @@ fn with_fixed_settings(
         (Some(before), None) => (before, KeyspaceSettings::default()),
         (None, None) => return Ok(None),
         (None, Some(mut created)) => {
-            // The last writer would hide the siblings that the name has, and its counters and sets.
+            // Last-writer-wins would hide the siblings, counters and sets that clients may have
+            // written under the name. So such a keyspace must be empty too, if they could.
             created.pending = created.needs_new_keyspace() || created.last_writer && is_usable;
             return Ok(Some(created));
         }

@@ -4,6 +4,8 @@
 //! In entries of their own the marks would need a second vote. A member could then learn of the
 //! next *incarnation* (the numbered life of a keyspace) before the mark of its late keys, and
 //! delete them. No client gets the marks.
+//!
+//! *Late keys* were set aside when the keyspace was created, and stay in its previous incarnation.
 
 use std::fmt;
 
@@ -19,6 +21,7 @@ pub(crate) struct KeyspaceEntry {
     pub(crate) settings: KeyspaceSettings,
     /// Whether the write quorum is `local`, or once was.
     pub(crate) has_local_writes: bool,
+    /// Whether the previous incarnation is kept for its late keys.
     pub(crate) keeps_late_keys: bool,
 }
 

@@ -138,9 +138,11 @@ impl Metadata {
         if !has_settings && saved_state::is_founder(store)? {
             metadata.found(base)?;
         }
+        // After the restore of a snapshot, record the id of the cluster that this one replaces.
         predecessor::declare(base, &metadata)?;
 
-        // A token may have been revoked while this node was down.
+        // A token may have been revoked while this node was down. So all are refused, with the
+        // advice to retry, until `review_tokens` finds them current.
         metadata.tokens.valid.set_current(false);
         Ok(metadata)
     }
@@ -254,7 +256,8 @@ pub(crate) async fn run(base: &Base, metadata: &Metadata, worker: &Worker) -> En
     loop {
         migration::step(base, metadata).await?;
 
-        // The quarantine catches up by itself; a node that had none does so here.
+        // A node in quarantine, which waits for the others to check its disk, catches up as a part
+        // of that. A node that has started without a quarantine does so here.
         let must_ask = !base.cluster.is_quarantined() && !*metadata.has_asked.lock();
         let lacks_catalog = metadata.catalog.exists() && !base.keyspaces.is_known();
         if must_ask || lacks_catalog {
