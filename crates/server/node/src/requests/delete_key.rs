@@ -3,6 +3,9 @@
 //!
 //! The cursor is the sort key at which the delete goes on. The sort key of an element means that
 //! the items are done.
+//!
+//! An *element* is an item that holds a counter, a member of a set or a field of a map. A
+//! *degraded* read has reached too few replicas, and so may miss values.
 
 use bytes::Bytes;
 use dynamokv_api::{Deleted, KeyspaceSettings};
@@ -69,6 +72,8 @@ pub(super) async fn value_only(
     core.prefetch_for(&mut call.request).await?;
     let key = call.request.key.clone();
     let is_blind = write::is_blind(keyspace, &call.kind);
+    // Such a delete reads nothing, so it would succeed on a key that has only items. This refuses
+    // it.
     if keyspace.last_writer && call.request.context.is_empty() {
         let write_options = ordinary::write_options(keyspace, call.repeated, call.deadline_ms);
         other_data::check_write(core, keyspace, &call.request, write_options).await?;
@@ -80,8 +85,8 @@ pub(super) async fn value_only(
     };
 
     let remains = async {
-        // Most keys have only a value, which an owner sees without a message. Another node asks only
-        // if the delete reads anyway.
+        // Most keys have only a value, which a replica sees in its own copy, without a message. Any
+        // other node gets `None`, and asks the replicas only if the delete reads anyway.
         let all = ItemRange::default();
         let may_have = match core.find_own_item(&key, &all, core.timeout(&options)).await {
             Some(own) => own.is_some(),
@@ -112,7 +117,8 @@ impl Deletion<'_> {
     async fn all(&mut self) -> Result<(), Error> {
         let from = self.call.delete.from.clone();
 
-        // The value goes first. For clients of Redis, it would show once no element hides it.
+        // The value goes first. Elements hide it from clients of Redis, which would see it once
+        // those are deleted.
         if from.is_empty() {
             Box::pin(self.value()).await?;
         }
@@ -136,8 +142,8 @@ impl Deletion<'_> {
         self.check_found().await
     }
 
-    /// Fails a delete that has found nothing, where the key may still have data. A retry may
-    /// follow an attempt that has deleted all.
+    /// Fails a delete that has found nothing, where the key may still have data. A retry never
+    /// fails here, since its earlier attempt may have deleted all.
     async fn check_found(&self) -> Result<(), Error> {
         let DeleteKeyCall { key, delete, .. } = &self.call;
         let is_whole = delete.from.is_empty() && self.done.next.is_none();
@@ -158,16 +164,19 @@ impl Deletion<'_> {
     async fn value(&mut self) -> Result<(), Error> {
         let core = self.core;
         let (context, exists) = match self.read_value().await {
+            // No replica has a readable copy, so the delete gets a made-up context.
             Err(error) if error.kind() == ErrorKind::Damaged => (lost::context(core.me), true),
             read => read?,
         };
 
-        // The other kinds of keyspace delete unseen values too.
+        // With siblings, a delete removes only what its context covers. The other kinds of keyspace
+        // delete unseen values too.
         let attempt = &self.call.delete.attempt;
         let keeps_siblings = self.keyspace.keeps_siblings();
         if keeps_siblings && context.is_empty() {
             return Ok(());
         }
+        // A read after the deadline may have seen a later write, which must not be deleted.
         check_after_read(core, attempt.deadline_ms)?;
 
         let write = WriteCall {
@@ -230,7 +239,8 @@ impl Deletion<'_> {
             options: self.read_options()?,
         };
 
-        // Only owners count in a delete of items. A key without items must not need them.
+        // A delete of items needs a strict quorum, in which fallbacks do not count. A key without
+        // items must not depend on that, so a sloppy read first looks for one item.
         let scope = Scope::Items(OnLoss::List);
         let first = items::page(
             core,

@@ -45,6 +45,7 @@ pub(super) async fn run(
             }
             Err(late) => Err(late),
         };
+        // A read after the deadline may have seen later writes, which must not be deleted.
         let page = page.and_then(|page| check_after_read(core, deadline_ms).map(|()| page));
         let page = match page {
             Ok(read) => read.page,
@@ -126,6 +127,8 @@ impl Deletion<'_> {
                 idempotency_key: None,
                 options,
             };
+            // Where the last writer wins, the tombstone gets the time of the values that were read,
+            // so that it removes no later write.
             let write_options = keyspaces::in_place(state, &request.context);
             (request, write_options)
         });

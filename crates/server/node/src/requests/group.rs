@@ -69,6 +69,7 @@ impl<R: Batched> RequestGroup<R> {
         }
         let core = gate.core.as_ref();
         let keys = self.requests.iter().map(R::key);
+        // The prefetch loads the records that the cache lacks. `None` means that no wait is needed.
         let Some(mut prefetch) = core.begin_prefetch(RecordKind::Object, keys) else {
             return Some(R::run(gate, self));
         };
@@ -184,12 +185,14 @@ impl Batched for GetRequest {
         let gets = group.requests.into_iter();
         let results = core.coordinator.read_all(gets, Degrade::IfInformed);
         let finish = move |(pending, keyspace): Pending, reply: Result<GetReply, Error>| {
+            // If all replicas are damaged, the error says that the key is lost.
             let reply = reply.map_err(|error| lost::explain(&core.cluster.view(), error));
             let reply = reply.and_then(|reply| visible_after_read(core, &keyspace, reply));
 
             match (reply, pending.key()) {
                 // "Not found" would mislead if the key is a counter, set or map.
                 (Ok(found), Some(key)) if other_data::may_hide(&keyspace, key, &found) => {
+                    // The key names its keyspace as it has been since it was last cleared.
                     let key = key.clone().moved_to(core.keyspaces.present(key.keyspace()));
                     let checked = async move {
                         other_data::check_get(core, &keyspace, &key).await?;

@@ -4,7 +4,8 @@
 //! R owners (replicas) of the key send their live items, and their copies are merged item by item.
 //! An item that only some of them list may be deleted on the others, so it is read on its own.
 //!
-//! In a degraded range, fallbacks add all that they hold, with the deleted items.
+//! If too few owners answer, the read is *degraded*: fallbacks, the nodes that stand in for them,
+//! add all that they hold, with the deleted items.
 //!
 //! An item is *dead* if it is deleted or expired, and *lost* if no replica has a readable copy. A
 //! *view* is a node's snapshot of the rings and live nodes, and a *fence* tells a replica which
@@ -108,6 +109,8 @@ pub(super) async fn fill_page(
     };
     let mut bytes = 0;
     let timeout = core.timeout(&options);
+    // Whether the page ends short because this time has passed. A complete page fails at the
+    // timeout instead.
     let ends_after = |time_max: Duration| match began.elapsed() {
         elapsed if !filling.is_complete => Ok(elapsed >= time_max),
         elapsed if elapsed < timeout => Ok(false),
@@ -170,6 +173,7 @@ pub(super) async fn fill_page(
         let mut items = stream::iter(merged.items).map(complete).buffered(AT_ONCE);
         while let Some((key, state, answers)) = items.try_next().await? {
             let was_read = answers.is_some();
+            // The read of this item has reached fewer owners than the scan.
             let lacks_owners = answers.is_some_and(|answers| owners_among(&answers) < owners);
             is_degraded |= lacks_owners && degrade != Degrade::Never;
 
@@ -234,6 +238,7 @@ pub(crate) fn scan(
     fence: Fence,
     scan: &ItemScan,
 ) -> Result<ItemStates, ReplicaError> {
+    // Repair asks in this way, and so does a coordinator that asks this node as a fallback.
     if scan.repair {
         let is_recovering = |node| core.cluster.is_recovering(node);
         return scan_for_repair(&core.store, view, fence, scan, is_recovering);
@@ -370,7 +375,7 @@ impl Scan for Reading<'_> {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<ItemStates, ReplicaError>> {
         // The hashes of this node's own states go along, so that the other node need not send
-        // those.
+        // those. A fallback is asked as for a repair, since it would refuse a plain scan.
         let own = own.iter().flat_map(|own| &own.items);
         let held = own.filter(|item| item.state.is_some());
         let wanted = ItemScan {
@@ -506,6 +511,7 @@ fn joined(copies: &Copies, owners: usize) -> Option<State> {
         dynamokv_storage::join_states(&mut whole, equal.find_map(|copy| copy.state.as_ref())?);
     }
     // `planted` switches on a deliberate bug, and only in tests.
+    // An owner lists no dead items, so one that has left this item out may have deleted it.
     let is_sure = copies.of_owners == owners || lives_until(&whole) == 0;
     (is_sure || planted::is("lone-item-trusted")).then_some(whole)
 }

@@ -44,7 +44,8 @@ impl Gate {
         };
         let outcome: Outcome = answered.await;
 
-        // Metrics count what quotas count.
+        // Like the quota, the metrics count only a query that stands for commands or counts keys.
+        // Keys are counted once `format-11` says that no member is of 0.1.1.
         let is_listing = keyspace_query.count_after.is_some() && self.core.has_format_11();
         if keyspace_query.commands == 0 && !is_listing {
             return outcome.map_err(|mut failure| {
@@ -72,12 +73,15 @@ impl Gate {
         if !core.cluster.view().has_member(core.me) {
             return Err(Error::NotMember);
         }
+        // The front end names a command that it has refused, so that a health check can report it.
         self.refusals.note(&keyspace, &keyspace_query.refused);
 
-        // A refusal may rest on a keyspace that was created without this node's knowledge.
+        // A refusal may rest on a keyspace that was created without this node's knowledge. The
+        // client is then sent to another node instead.
         let doubted = |refusal| self.unless_outdated(refusal);
         let admitted = core.keyspaces.admit(&keyspace, false);
         let (settings, _) = admitted.map_err(|refusal| self.refusal_of(&keyspace, refusal))?;
+        // The keyspace of a numbered Redis database may keep siblings only by an explicit setting.
         let is_intended = first_use::may_keep_siblings(name, &settings);
         let keeps_siblings = settings.keeps_siblings() && is_intended;
         if !(keeps_siblings && keyspace_query.accepts_siblings) {
@@ -90,6 +94,8 @@ impl Gate {
             core.metadata.quotas.admit(&settings, &present, charge)?;
         }
 
+        // A *foreign* keyspace has the name of a Redis database, but was created by a release in
+        // which that name meant nothing.
         let is_foreign = |name| first_use::is_foreign(&core.keyspaces, &core.metadata, name);
         let mut keyspaces = Vec::new();
         for name in &keyspace_query.keyspaces {
@@ -109,11 +115,13 @@ impl Gate {
         let is_allowed = settings.allows_redis_siblings();
         Ok(KeyspaceInfo {
             is_foreign: is_foreign(name),
+            // It belongs to a Redis database, and is not created yet.
             is_unused: first_use::is_due(&core.keyspaces, &keyspace),
             copies: self.copies_before_reply(&settings, keeps_siblings),
             keyspaces,
             keeps_siblings,
             is_for_strings: keeps_siblings && is_allowed,
+            // The setting is required only once the keyspaces of earlier releases are migrated.
             refuses_writes: keeps_siblings && !is_allowed && core.keyspaces.table().is_adopted,
             is_linearizable: settings.linearizable,
             is_non_atomic: settings.non_atomic,

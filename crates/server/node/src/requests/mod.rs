@@ -163,6 +163,7 @@ struct Arrival {
     method: Method,
     label: Label,
     at: Instant,
+    /// Whether it is a retry whose sender takes the response for that of all its attempts.
     asks_for_outcome: bool,
     is_validation: bool,
 }

@@ -23,9 +23,10 @@ pub(super) fn write_options(
     let mut write_options = WriteOptions::default();
     write_options.last_writer = keyspace.last_writer;
     write_options.repeated = repeated;
-    // A sender that does not know the clock sends 0, which counts as no deadline. But where the
-    // last writer wins it must learn the clock, since the context of a key has no record there that
-    // would cancel a late attempt. `planted` switches on a deliberate bug in tests.
+    // A deadline is a time by the cluster's clock. A sender that does not know that clock sends 0,
+    // which counts as no deadline. But where the last writer wins, 0 is kept, so that the write is
+    // refused and the sender learns the clock: the context of a key has no record there that would
+    // cancel a late attempt. `planted` switches on a deliberate bug in tests.
     let is_heeded = |ms: &u64| keyspace.last_writer || *ms > 0 && !planted::is("late-put-accepted");
     write_options.deadline_ms = deadline_ms.filter(is_heeded);
     write_options
@@ -82,6 +83,7 @@ pub(super) async fn read(
     core.prefetch([&request.key]).await;
 
     let read = core.coordinator.read(request, degrade).await;
+    // If all replicas are damaged, the error says that the key is lost.
     read.map_err(|error| lost::explain(&core.cluster.view(), error))
 }
 

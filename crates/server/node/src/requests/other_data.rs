@@ -5,6 +5,9 @@
 //!
 //! An owner first looks at its own copy, which costs no message. Only what a quorum then confirms
 //! is refused, so a key stays writable while too few replicas answer.
+//!
+//! An *owner* is a replica. An *element* is an item that holds a counter, a member of a set or a
+//! field of a map.
 
 use dynamokv_api::crdt::Kind;
 use dynamokv_api::{DataType, ErrorKind, Failure, KeyspaceSettings, Reason};
@@ -34,6 +37,7 @@ enum Obstacle {
 /// Returns whether a state has a value that is not known to have expired.
 pub(super) fn has_value(core: &DataPath, state: &State) -> bool {
     match lives_until(state) {
+        // Only tombstones. `u64::MAX` means that a value never expires.
         0 => false,
         u64::MAX => true,
         end_ms => end_ms > expiry::hidden_until_ms(&core.clock).unwrap_or(0),

@@ -6,6 +6,7 @@
 //!
 //! A *register* is a linearizable key. A *stamp* identifies the state of a key, so that a later
 //! request can tell whether it has changed. A command is *blind* if it needs no stored value.
+//! A *degraded* read has reached too few replicas, and so may miss values.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -36,6 +37,7 @@ pub(super) fn admit(
     keyspace: &KeyspaceSettings,
     name: &Keyspace,
 ) -> Result<(), Error> {
+    // `is_due`: it is the keyspace of a Redis database, which the first write has yet to create.
     if keyspace.linearizable || keyspace.last_writer || first_use::is_due(&core.keyspaces, name) {
         Ok(())
     } else {
@@ -154,6 +156,7 @@ async fn by_last_writer(
     let program = Arc::new(decode(core, &run).await?);
     let all = |is: fn(&Command) -> bool| program.is_write() && program.commands.iter().all(is);
     // A value that this side of a network partition cannot read must be deleted too.
+    // So the read before a delete may be degraded or fail, and the delete is still written.
     let deletes = all(is_delete);
     let degrade = if deletes {
         Degrade::Always
@@ -172,7 +175,8 @@ async fn by_last_writer(
     };
     let found = state.as_ref().and_then(entry);
 
-    // Only pipelines get a stamp: `WATCH` and snapshots would take it for a sign of agreement.
+    // Only the reads of pipelines get a stamp. `WATCH` and snapshots would take one for a promise
+    // of atomicity, which this kind of keyspace cannot keep.
     let is_stamped = program.is_pipeline && run.write.is_none();
     let stamp = state
         .filter(|_| is_stamped)
@@ -218,6 +222,7 @@ async fn by_last_writer(
         stated => stated,
     });
     let ttl_ms = match expiry.map(|expiry| runner.ttl(expiry)).transpose()? {
+        // A ttl of 0, below, means that the value never expires.
         Some(Ttl::Millis(ms)) => Some(ms),
         Some(Ttl::Until(end_ms)) => {
             write_options.expires_ms = Some(end_ms);
@@ -246,6 +251,7 @@ async fn by_last_writer(
         quota::check(core, keyspace, &mut write, true, read).await?;
     }
 
+    // Sends the write. One that only changes the expiry (`Touch`) fails if no value is left.
     let answer = match amend::object(core, keyspace, write, kind, write_options, None).await {
         // The value has gone since the read.
         Err(Error::NotFound) => run_on(None).await?.0,
@@ -276,6 +282,7 @@ async fn read(
 ) -> Result<State, Error> {
     let mut options = time.limit(run.options)?;
     if run.write.is_some() {
+        // The quorum of the request is meant for the write.
         options.quorum = None;
         options.timeout = options.timeout.map(|left| left / 2);
     }
@@ -290,7 +297,7 @@ pub(super) fn stamp(core: &DataPath, run: &ProgramCall, state: &State) -> Stamp 
     let mut stamp = Stamp::default();
     stamp.incarnation = run.key.keyspace().incarnation();
     stamp.at_ms = core.clock.now_ms();
-    // A tombstone outlasts a request.
+    // How long a delete is certain to show in the stamp: its tombstone outlasts a request.
     stamp.memory_ms = core.config.timeout_ms;
 
     for (dot, value) in state.values() {

@@ -17,6 +17,8 @@ const PAGE_KEYS: usize = 250;
 /// Keys that are read at the same time.
 const AT_ONCE: usize = 32;
 
+/// Returns a page of keys, each with its types.
+///
 /// # Errors
 /// As for a listing or a read.
 pub(super) async fn list(

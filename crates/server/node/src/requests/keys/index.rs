@@ -54,6 +54,7 @@ async fn build(base: &Base, worker: &Worker) -> bool {
             }
         }
 
+        // Pauses between the steps, so that the build leaves room for the requests of clients.
         let pace = base.coordinator.pace();
         worker.pace(pace, began, Duration::ZERO).await;
     }

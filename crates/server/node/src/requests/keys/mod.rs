@@ -44,6 +44,7 @@ pub(super) async fn entries(
     settings: &KeyspaceSettings,
     listing: &crate::objects::Listing,
 ) -> Result<KeyPage, Error> {
+    // The key at which the last page has ended, which the client has got already.
     let given = listing.after.as_ref().map(ObjectKey::key);
     let scan = |scan| async move {
         let mut page = list(core, scan, settings, listing).await?;
@@ -217,7 +218,8 @@ impl<'a> Listing<'a> {
         asked: &crate::objects::Listing,
         request: KeysRequest,
     ) -> Self {
-        // Earlier clients cannot lower R for a listing, so in a smaller cluster all members suffice.
+        // Clients of earlier releases cannot lower R for a listing. So in a cluster with fewer
+        // members than R, the answers of all members suffice.
         let mut options = asked.options;
         let ring = view.read_ring();
         let quorum = options
@@ -294,6 +296,8 @@ impl<'a> Listing<'a> {
         Ok((key, has_value))
     }
 
+    /// Reads which types of data the key has beside a plain value: items, a counter, a set or a
+    /// map.
     async fn item_types(&self, key: &ObjectKey) -> Result<Vec<DataType>, Error> {
         let options = Options {
             mode: QuorumMode::Strict,

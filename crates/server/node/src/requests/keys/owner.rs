@@ -2,9 +2,10 @@
 //! listing. A [`search`] finds them.
 //!
 //! Each key is listed with a hash, by which the coordinator compares the copies. A *partition key*
-//! is a key with items, and is listed once, by its *representative*. A *register* is a linearizable
-//! key, and a `Slot` its stored record. A *lifetime* is the item that says when a whole counter,
-//! set or map expires.
+//! is a key with items, and is listed once, by a stand-in for them all, its *representative*. A
+//! *register* is a linearizable key, and a `Slot` its stored record. A *lifetime* is the item that
+//! says when a whole counter, set or map expires. The clock is *disputed* while this node cannot
+//! tell the time.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -47,6 +48,7 @@ pub(crate) fn scan(
     scan: &KeyScan,
 ) -> Result<KeyStates, ReplicaError> {
     let is_complete = |partition: &PartitionId| check_partition(core, view, *partition);
+    // The page ends before the first partition of which this node has no complete copy.
     let partitions = source::accepted(scan.partition, &scan.further, is_complete)?;
     let settings = settings_of(core, &scan.keyspace)?;
 
@@ -55,6 +57,7 @@ pub(crate) fn scan(
 
     let mut states = page.states;
     let end = states.next.as_ref().map_or(Token::MAX, ObjectKey::token);
+    // Tells the coordinator how many of the further partitions the page has reached.
     states.further = source::further(view.current.as_ref(), &partitions, end);
     Ok(states)
 }
@@ -81,7 +84,8 @@ pub(super) fn check_voter(core: &DataPath, partition: PartitionId) -> Result<(),
     }
 }
 
-/// Returns the settings of a keyspace, if this node knows it in the same incarnation.
+/// Returns the settings of a keyspace, if this node knows it in the same *incarnation*: both nodes
+/// must agree on when it was last cleared.
 pub(super) fn settings_of(
     core: &DataPath,
     keyspace: &Keyspace,
@@ -158,7 +162,8 @@ impl<'a> Page<'a> {
         let after = self.scan.after.as_ref();
         search::run(self, self.core, self.ring(), partitions, after)?;
 
-        // These checks follow the listing, which may find damage, and then demotes a voter.
+        // These checks follow the listing, since it may find a damaged register. The node then
+        // stops being a voter until it has caught up.
         if self.settings.linearizable {
             for id in partitions {
                 check_voter(self.core, *id)?;
@@ -322,7 +327,8 @@ impl<'a> Page<'a> {
         self.note_expiry(search.lifetime.expires_ms());
         self.note_expiry(next_expiry(&last.state));
 
-        // Of a key that is not listed as live, the coordinator reads the range.
+        // Without a clock (`now_ms` is 0), this node cannot tell whether an expiring key lives. The
+        // coordinator reads the items of a key that is not listed as live.
         let can_tell = now_ms > 0 || search.lifetime.expires_ms().is_none();
         let is_live = || is_live(core, self.settings, last.state).unwrap_or(false);
         self.states.keys.push(KeyState {
@@ -379,6 +385,8 @@ impl Search for Page<'_> {
         let core = self.core;
         let ring = self.ring();
         let mut stop = None;
+        // Called after each record. The walk stops if the page is full, or if so few records match
+        // (`Sparse`) that `seek` should go on in the key index.
         let mut go_on = |page: &mut Self, key: &ObjectKey, taken: Result<(), ReplicaError>| {
             let is_sparse = may_seek && page.skips.outweigh(page.states.keys.len());
             stop = match taken {

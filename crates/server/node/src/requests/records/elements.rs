@@ -4,6 +4,9 @@
 //! A member, a string or the bytes of a field are a value without a content type. A counter is its
 //! decimal number, with the content type [`NUMBER`]. Writing that sets the counter, and so can be
 //! retried.
+//!
+//! An *element* is the item that holds a counter, a member or a field. A `Checked` is a record of
+//! an import or a restore whose keyspace can take it.
 
 use bytes::Bytes;
 use dynamokv_api::Failure;

@@ -138,6 +138,8 @@ pub(super) async fn gather(
     for id in gathered.reached(view, &partitions) {
         gathered.check_quorum(view, id, quorums.needed)?;
 
+        // `needed` may be 0, if the caller takes whatever can be read. `covering` is the number of
+        // owners that together have every acknowledged write.
         if !gathered.has_quorum(view, id, 1) {
             gathered.gaps.insert(id, Gap::Missing);
         } else if !gathered.has_quorum(view, id, quorums.covering) {
@@ -166,6 +168,7 @@ async fn ask(
 ) -> Result<Scanned, ReplicaError> {
     if node != view.me {
         let ask = |timeout| ScanRecords(scan).ask(core, node, timeout);
+        // The wait goes on past the timeout for as long as the node makes progress.
         return call_until_stalled(TIMEOUT, || core.coordinator.last_progress(node), ask).await;
     }
 
@@ -237,6 +240,7 @@ impl Gathered {
                 }
             }
         }
+        // The member has these copies too, but has not sent them, since they were known.
         for number in scanned.shared {
             if let Some(holders) = self.holders.get_mut(number as usize) {
                 *holders += 1;

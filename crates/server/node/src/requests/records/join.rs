@@ -30,6 +30,7 @@ impl Gate {
 
         // A counter that was set to a number, as by an import, may already contain the additions
         // that the other side has. A join would count them twice, so only one side stays.
+        // `overlap(a, b)` is the time at which `a` was set, if it may contain additions of `b`.
         if crdt::is_element(&record.key) {
             let arriving = step.lifetime.hide(State::clone(&saved))?;
             match overlap(&arriving, &present)? {
@@ -53,7 +54,8 @@ impl Gate {
         Ok(done)
     }
 
-    /// Compares what a reader gets of the backup, of the key, and of their join.
+    /// Returns the outcome to report for a record, by comparing what a reader gets of the backup
+    /// (`saved`), of the key (`present`), and of their join.
     fn foresee(
         &self,
         step: &Step,

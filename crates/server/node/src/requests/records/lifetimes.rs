@@ -5,6 +5,9 @@
 //! do. A *string* is a Redis string, stored as the bytes of a counter, and a `Step` is the work for
 //! one record.
 //!
+//! Of the modes, `Merge` and `Fill` join the states of a backup, while `Overwrite` and `Import`
+//! make new writes. A *sliding* ttl is the setting `crdt-ttl`, by which each write extends a key.
+//!
 //! A lifetime is never joined: its start would hide, or reveal, elements that the other side has
 //! written. Each side's lifetime hides that side's elements, and only the end is carried over.
 //!
@@ -195,6 +198,7 @@ impl Gate {
         let core = self.core.as_ref();
         let key = record.key.with_sort(LIFETIME_SORT)?;
         let found = Dated::of(&present.state);
+        // If the stored end has passed, it is the start of `before`, which has no end.
         let before = expiry::current(&core.clock, found.lifetime)?;
 
         // Of two strings, the one that stays has its own end.
@@ -228,7 +232,9 @@ impl Gate {
             });
         }
 
-        // An old end must not take what was written since the backup or the export.
+        // An end from the backup or the export must not make data expire that was written since. So
+        // a key that has elements keeps its own end, unless the record replaces the whole key, or
+        // `ttl-max` demands an end.
         let shortens = stated.is_some_and(|stated| match mode {
             Mode::Merge => before.end == End::Unset,
             Mode::Import(_) => before.end == End::Unset || before.end > stated.lifetime.end,
@@ -297,7 +303,8 @@ impl Gate {
         Some(now_ms.saturating_add(ttl.as_millis() as u64))
     }
 
-    /// Returns `None` unless the record has a string, and its key has a rival of that.
+    /// Returns whether the string of a record wins against what its key has: another string or a
+    /// number. Returns `None` if the record has no string, or the key has no such rival.
     async fn rivalry(
         &self,
         record: &Checked,
@@ -388,14 +395,16 @@ impl Change {
         write.context = self.context.clone();
 
         let mut write_options = WriteOptions::default();
-        // With an old time and no end, the sweep could take it before its string has arrived.
+        // With an old time and no end, the background removal of unneeded lifetimes could take this
+        // one before its string has arrived. So it gets the present time.
         let must_wait = must_override && lifetime.expires_ms().is_none();
         write_options.time = self.time.filter(|_| !must_wait);
         Some((write, write_options))
     }
 }
 
-/// Returns the time of the string of a record if it is joined with its stamp; otherwise 0.
+/// Returns the time of the string of a record, if it is joined and carries an end of its own;
+/// otherwise 0.
 fn overridden_ms(record: &Checked, mode: Mode) -> u64 {
     let saved = record.state.as_ref().zip(record.stated);
     let string = saved.and_then(|(state, stated)| stated.lifetime.ending_string(state));

@@ -4,6 +4,9 @@
 //! A *register* is a linearizable key, and an *object* any other record. The copy of a register is
 //! sent as a *vote*: equal votes of a majority decide its value (see `registers::votes`). An
 //! *incarnation* is one life of a keyspace, until it is cleared.
+//!
+//! A search first *walks* over all records. Once few of them match, it *seeks* the matching keys in
+//! the store's key index. A *token* is the hash of a key.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -51,6 +54,8 @@ pub(crate) fn scan(
     let mut page = Page::new(core, ring, scan)?;
     if scan.is_linearizable {
         let registers = &core.registers;
+        // The floor lies above all versions that the registers have had, so that a restore can
+        // avoid repeating one.
         page.scanned.version_floor = restore::floor(registers, &partitions)?;
         let votes = Walk::begin(registers, ring, &partitions, fence, scan.readers_epoch)?;
         page.votes = Some(votes);
@@ -72,6 +77,7 @@ pub(crate) fn scan(
     page.scanned.lost = lost.map(|lost| lost.key.encode()).collect();
 
     for id in partitions.into_iter().filter(|_| !has_unknown_loss) {
+        // A copy is *whole* if this node owns the partition, and is not still catching up with it.
         let is_whole = match scan.is_linearizable {
             _ if !view.answers(ring.range_of(id).first) => false,
             true => core.registers.acceptor.is_voter(id)?,
@@ -107,6 +113,7 @@ impl Search for Page<'_> {
         after: Option<&ObjectKey>,
         may_seek: bool,
     ) -> Result<Option<Stop>, ReplicaError> {
+        // The index is searched by keyspace, so a scan that names none must walk.
         let may_seek = may_seek && !self.incarnations.is_empty();
         match self.scan.is_linearizable {
             true => self.walk_registers(partitions, after, may_seek),
@@ -243,9 +250,10 @@ impl<'a> Page<'a> {
         index: &KeyIndexSnapshot<'_>,
         partition: PartitionId,
     ) -> Result<Option<Vec<ObjectKey>>, StorageError> {
-        // The key index lacks deleted keys. A deleted object must outweigh the value on an owner
-        // that has missed the delete. That value of a register would only lack its majority, but
-        // the version of the delete must never be given again.
+        // The key index lacks deleted keys. Deleted objects are added, since their tombstones must
+        // outweigh the value on an owner that has missed the delete. Such an old value of a
+        // register finds no majority anyway, so a deleted one only raises the version floor: the
+        // version of the delete must never be given again.
         let (kind, mut keys) = if self.scan.is_linearizable {
             let acceptor = &self.core.registers.acceptor;
             let Some(last_delete) = acceptor.last_delete(self.ring, partition)? else {
@@ -324,6 +332,7 @@ impl<'a> Page<'a> {
             } else if !self.has_reached(key) {
                 ControlFlow::Continue(())
             } else if self.scan.filter.accepts(key) {
+                // Without a digest this node casts no vote, and sends an empty state.
                 let digest = walked.digest.map_or(0, NonZeroU64::get);
                 let hash = key.with_encoded(|key| xxh3_128_with_seed(key, digest));
                 self.add(key, hash, walked.bytes, || match walked.digest {

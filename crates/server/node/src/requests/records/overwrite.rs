@@ -1,6 +1,10 @@
 //! Gives keys that are not linearizable exactly the values of their records, by new writes. An
 //! import and an overwriting restore go this way. `steps` reads the keys, and sends the writes that
 //! are planned here.
+//!
+//! An *element* is an item that holds a counter, a member of a set or a field of a map. The
+//! *lifetime* of its key hides what was written before that last expired. A counter is the sum of
+//! its *additions*.
 
 use std::time::Duration;
 
@@ -47,7 +51,8 @@ impl Gate {
         };
         let is_equal = present.len() == record.values.len() && record.values.iter().all(is_present);
 
-        // Other additions may have the same sum, and a later merge would add the record's to them.
+        // A counter with an equal number is still rewritten, unless its state is that of the
+        // backup. It may consist of other additions, to which a later merge would add the record's.
         let is_saved = saved.is_some_and(|saved| saved.is_same(&state));
         if is_equal && (is_saved || !is_element || !has_additions(&state)) {
             return Ok(Done::Unchanged);
@@ -58,6 +63,8 @@ impl Gate {
                 .admit_value(record, value, ttl, context.clone())
                 .await?;
             if is_element {
+                // The content type marks the additions that the write replaces as removed, and the
+                // time places the write within the lifetime.
                 put.content_type =
                     crdt::replacing(put.content_type.as_deref(), crdt::siblings(&state))?;
                 write_options.time = step.lifetime.time_of_write(core.clock.now_ms());

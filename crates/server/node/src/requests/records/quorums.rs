@@ -45,6 +45,7 @@ impl ScanQuorums {
         let replicas = ring.replication_factor();
         let mut write_quorum = base.config.quorums().acknowledged_of(replicas).get();
         for defined in wanted {
+            // Its write quorum is `local`, or once was, so one zone alone may have its writes.
             if defined.has_local_writes {
                 let smallest = base.smallest_write_quorum(ring).get();
                 write_quorum = write_quorum.min(smallest);
@@ -54,7 +55,8 @@ impl ScanQuorums {
             }
         }
 
-        // Half of the owners can make up any W with the fallbacks of their zone.
+        // With fallbacks, half of the owners can make up any W in their zone. So no fewer than a
+        // majority cover a partition then.
         let has_fallbacks = ring.members().len() > replicas;
         let least = if has_fallbacks { majority(replicas) } else { 1 };
         let covering = if has_several_zones(ring) {
@@ -81,7 +83,8 @@ impl ScanQuorums {
 /// The batches of one command go through nodes of all zones, and an overwrite must replace what
 /// any zone has acknowledged.
 ///
-/// While too few owners can answer, all of those are asked. For a single one this returns `None`.
+/// While fewer owners than that can answer, R is their number. If at most one can, this returns
+/// `None`.
 pub(super) fn read_across_zones(base: &Base, key: &ObjectKey) -> Option<NonZeroU32> {
     if !base
         .keyspaces

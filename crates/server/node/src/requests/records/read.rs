@@ -6,6 +6,9 @@
 //! partition of which too few replicas have answered. A *lifetime* is the item that says when a
 //! whole counter, set or map expires, and the records of its elements carry it as a *note*, a
 //! further value. An *incarnation* is one life of a keyspace, until it is cleared.
+//!
+//! A *token* is the hash of a key. *Late keys* were set aside, in an incarnation of their own, when
+//! their keyspace was created or restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -78,6 +81,7 @@ impl Gate {
         mut request: pb::ReadRecordsRequest,
     ) -> Result<pb::ReadRecordsResponse, Failure> {
         let mut late_of = None;
+        // A single name with the prefix `LATE_KEYS` asks for the late keys of that keyspace.
         if let [only] = request.keyspaces.as_mut_slice()
             && let Some(name) = only.strip_prefix(LATE_KEYS)
         {
@@ -199,6 +203,7 @@ impl Reading<'_> {
             };
             let keys = self.page.records.len() - keys;
             let bytes = (self.page.scanned_bytes - bytes) as usize;
+            // Waits if the pace of background work demands it.
             self.core.coordinator.pace().step(keys, bytes).await;
 
             // The registers begin again at the first token of the shard.
@@ -237,6 +242,7 @@ impl Reading<'_> {
         }
         let coordinator = &self.core.coordinator;
         let mut options = Options::default();
+        // The round counts as one request against the limit of those in flight.
         let (_, _permit) = coordinator.reserve(Some(TIMEOUT))?;
         // A membership change waits for the guard.
         let (guard, view) = coordinator.begin();
@@ -259,6 +265,7 @@ impl Reading<'_> {
             last_token: self.tokens.last.0,
             after: at.after.clone(),
             bytes_max,
+            // Asks for votes on the registers, except during a membership change.
             readers_epoch: readers_epoch(&view).filter(|_| at.is_linearizable),
             incarnations: self.incarnations(),
             ..Scan::default()
@@ -278,6 +285,7 @@ impl Reading<'_> {
         let copies = gathered.page.into_entries();
         // Members may still have records of a keyspace that was cleared, or had another kind.
         let present = copies.into_iter().filter_map(|(key, copies)| {
+            // `age` compares the incarnation of the key with the present one.
             let (age, settings) = self.core.keyspaces.find(key.keyspace());
             let is_wanted = match &self.late {
                 Some(late) => key.keyspace() == late,
@@ -427,6 +435,8 @@ impl Reading<'_> {
             [only] if self.with_states => record.state = only.state.clone(),
             _ if self.with_states => record.state = encode_state(&joined()?).into(),
             _ => {
+                // An export gets the values that a reader would. A Redis string may carry an expiry
+                // of its own, which `with_item` adds to the lifetime.
                 let noted = Dated::take(&mut record.values).unwrap_or_default().lifetime;
                 let state = joined()?;
                 let lifetime = expiry::with_item(&self.core.clock, noted, key, &state)?;
@@ -442,7 +452,8 @@ impl Reading<'_> {
         Ok(())
     }
 
-    /// Keeps a lifetime for the elements after it. Among values, its end is a record too.
+    /// Keeps a lifetime for the elements after it. In a page of values instead of states, its
+    /// expiry time also gets a record of its own.
     fn add_lifetime(&mut self, mut record: pb::Record, state: &State) -> Result<(), Error> {
         let mut dated = Dated::of(state);
 

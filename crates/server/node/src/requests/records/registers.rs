@@ -39,8 +39,8 @@ pub(super) struct RegisterReader<'a> {
     pub(super) gaps: &'a BTreeMap<PartitionId, Gap>,
     /// Whether the caller has asked for fewer owners than a majority.
     pub(super) accepts_minority: bool,
-    /// Whether a read has failed in spite of a majority in the scans, as it does without one in the
-    /// next ring. The remaining keys then do not each wait for their timeout.
+    /// Whether a read has failed although the scans found a majority, as when the next ring of a
+    /// membership change lacks one. The remaining keys then do not each wait for their timeout.
     pub(super) has_failed: AtomicBool,
 }
 
@@ -77,7 +77,8 @@ impl RegisterReader<'_> {
         Ok(latest.map_or(Found::Missing, Found::Unconfirmed))
     }
 
-    /// Returns whether absent members may be the cause. After other errors, a retry gets more.
+    /// Returns whether the backup goes on without a majority after this error: the caller accepts
+    /// that, and absent members may be the cause. After other errors, a retry gets more.
     fn goes_on_after(&self, error: &Error) -> bool {
         self.accepts_minority && !self.absent.is_empty() && error.kind() != ErrorKind::Overloaded
     }

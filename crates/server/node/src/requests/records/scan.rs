@@ -63,11 +63,13 @@ pub(crate) struct Scan {
     pub(super) known: Bytes,
     #[prost(uint64, tag = "9")]
     pub(super) bytes_max: u64,
-    /// The epoch of a sender that wants [votes](crate::registers::votes) on registers.
+    /// Set by a sender that wants [votes](crate::registers::votes) on registers. The *epoch* tells
+    /// which ring the sender uses.
     #[prost(uint64, optional, tag = "10")]
     pub(super) readers_epoch: Option<u64>,
-    /// The stored names of the filter's keyspaces, by which the key index knows them. The sender
-    /// has no use for other incarnations. Empty for all keyspaces, and from 0.1.1.
+    /// The stored names of the filter's keyspaces, by which the key index knows them. Such a name
+    /// changes when the keyspace is cleared, and the sender has no use for other *incarnations*.
+    /// Empty for all keyspaces, and if the sender is of 0.1.1.
     #[prost(string, repeated, tag = "11")]
     pub(super) incarnations: Vec<String>,
 }

@@ -2,6 +2,9 @@
 //!
 //! A record may carry a *span*: a range of sort keys, with the list of all elements that the key is
 //! to have in that range. Any other element in the range is removed.
+//!
+//! An *element* is the item of a member or a field. The *lifetime* of a key hides the elements from
+//! before it last expired; the default one hides none.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +31,8 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// Takes its [notes](dynamokv_storage::crdt::records) out of the values of a record.
+    /// Takes a span out of the values of a record. It travels as
+    /// [notes](dynamokv_storage::crdt::records): further values with special content types.
     pub(super) fn take(values: &mut Vec<RecordValue>) -> Option<Self> {
         // A plain value may have any content type, so one note alone means nothing.
         let has = |note| {

@@ -33,7 +33,7 @@ const RECORDS_MAX: usize = 1_024;
 pub(crate) enum Mode {
     /// New writes of values, with this ttl for those that name no expiry.
     Import(Option<Duration>),
-    /// New writes of the values of a backup.
+    /// New writes of the values of a backup. A *lease* is the ttl of a register, such as a lock.
     Overwrite { keeps_leases: bool },
     /// A join of the states of a backup.
     Merge,
@@ -199,6 +199,8 @@ impl Gate {
             ));
         }
 
+        // Checks that the keyspace takes writes. `later` is set if it was cleared, and so stores
+        // its keys under another name.
         let (mut settings, later) = core.keyspaces.admit(key.keyspace(), true)?;
         // A read with a `local` quorum could miss what another zone has acknowledged.
         if let Some(copies) = quorums::read_across_zones(core, &key) {
@@ -241,7 +243,9 @@ impl Gate {
         }
 
         if is_element(&checked.key) && checked.is_live() {
+            // Checks that the keyspace can have counters, sets and maps.
             crdt::admit(core, &settings, checked.key.keyspace())?;
+            // Gives a Redis string that names no expiry the default ttl.
             self.complete_string(&mut checked, mode);
             elements::check(&mut checked)?;
             self.check_expiry(&checked)?;
@@ -266,6 +270,7 @@ impl Gate {
             return Ok(());
         };
         let clock = &self.core.clock;
+        // An end that has passed becomes the start of a lifetime without an end.
         stated.lifetime = expiry::current(clock, stated.lifetime)?;
 
         match record.state.take() {
@@ -336,6 +341,7 @@ impl Gate {
     /// Writes a record to a linearizable key, as one function that its replicas agree on.
     async fn write_register(&self, record: Checked, mode: Mode) -> Result<Done, Failure> {
         let value = record.values.first().cloned().unwrap_or_default();
+        // The put is not sent. It passes the rules of the gate, and tells the ttl.
         let (put, _) = self
             .admit_value(&record, &value, mode.ttl(), Default::default())
             .await?;
@@ -356,6 +362,7 @@ impl Gate {
             ..Register::default()
         };
 
+        // `Recover` is `Restore` with the further rules for the records of a backup.
         let call = if record.is_of_backup {
             let mut recover = Recover::default();
             recover.restore = function;

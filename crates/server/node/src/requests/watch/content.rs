@@ -49,6 +49,7 @@ impl Content {
             self.add(value.time.0.to_le_bytes());
             self.add_expiry(value.expires_ms);
         }
+        // If the response leaves siblings out, the context stands for them.
         self.add_optional(has_more.then_some(context));
     }
 

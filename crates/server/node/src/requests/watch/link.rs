@@ -24,6 +24,7 @@ const POLLED_MAX: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Link {
+    /// With a new session, the replica drops the subscriptions of the old one.
     session: u64,
     sequence: u64,
     /// The number of the lease in the last answer.

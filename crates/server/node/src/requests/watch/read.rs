@@ -7,7 +7,8 @@
 //! that answer.
 //!
 //! A *feed* is the state that the watches of one request share, and a *wake-up* a notice that the
-//! key may have changed. An *owner* is a replica.
+//! key may have changed. An *owner* is a replica. The *token* is the watch token, which records
+//! what the caller has seen. A *lease* is the ttl of a linearizable key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ use crate::requests::Gate;
 
 /// Longest interval between reads of a value that has outlived its expiry, as a lease may.
 const OVERDUE: Duration = Duration::from_millis(100);
-/// Interval between reads of a lease while the clock of this node is disputed.
+/// Interval between reads of a lease while this node cannot tell the time.
 const WITHOUT_CLOCK: Duration = Duration::from_secs(1);
 /// Number of queues in which the keyspaces wait for the throttle.
 const QUEUES: usize = 32;
@@ -132,6 +133,7 @@ pub(super) async fn read(
     };
 
     // Boxed, so that the reads that queue at the throttle stay small.
+    // For a single value, `observe` also returns its state, from which the token is made.
     let (reply, state) = Box::pin(admitted.observe()).await?;
     let version = match &reply {
         Reply::RegisterGet(read) => read.content.version,
@@ -150,6 +152,7 @@ pub(super) async fn read(
     let mut seen = WatchToken::new(digest, incarnation, state.unwrap_or_default());
     if let Response::Elements(elements) = &response {
         visibility.key_expires_ms = elements.expires_ms;
+        // A later read needs this time to tell an expired key from a stale replica.
         seen = seen.with_tombstones_seen_at(now_ms().unwrap_or(0));
     }
 
@@ -250,6 +253,7 @@ async fn ask_for_copy(gate: &Gate, view: &View, node: NodeId, key: &ObjectKey) -
     };
 
     match answer {
+        // An unknown state is an empty one: the node has no record of the key.
         Ok(ReplicaAnswer::Copy(copy)) if copy.state.is_unknown() => Elsewhere::No,
         _ => Elsewhere::Perhaps,
     }

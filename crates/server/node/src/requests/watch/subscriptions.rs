@@ -116,6 +116,7 @@ impl Subscriptions {
         let feed = self.feed(key, read);
 
         // A confirmation wakes the feed, so the wait for it only saves a read.
+        // If the keyspace reads within this zone, owners in other zones are not waited for.
         let is_local = self.base.keyspaces.reads_locally(key.keyspace());
         let matters = |owner| !is_local || self.base.cluster.view().shares_zone(owner);
         let confirmed = async {
@@ -164,6 +165,7 @@ impl Subscriptions {
 
     /// Sends all messages, for as long as the node runs.
     pub(crate) async fn run(&self) -> ! {
+        // `base.subscribers` is this node's side as a replica: the nodes that it must wake.
         let base = &self.base;
         let mut calls = FuturesUnordered::new();
         let mut next_tick = Instant::now();
@@ -236,7 +238,8 @@ impl Subscriptions {
         links.values_mut().for_each(Link::renew);
     }
 
-    /// Moves subscriptions to the present owners, if the rings differ from those of `known`.
+    /// Moves subscriptions to the present owners, if the rings or the stage of a membership change
+    /// differ from those of `known`.
     fn follow_ring(&self, known: &mut Arc<View>) {
         let before = std::mem::replace(known, self.base.cluster.view());
         if before.fence == known.fence && before.phase == known.phase {

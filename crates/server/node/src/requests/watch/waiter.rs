@@ -10,6 +10,7 @@
 //!
 //! A *wake-up* is a notice that the key may have changed. The *feed* shares wake-ups and reads
 //! among the watches of one request. A *place* is a permit of the limit on waiting watches.
+//! A key is *free* while it has no value, and the first watch in line gets the *offer* of it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,7 +113,7 @@ impl<'a> Waiter<'a> {
             gate,
             caller,
             feed: gate.watches.subscriptions.subscribe(&key, hash).await,
-            // The present state is shown at once.
+            // A caller without a token gets the present state at once, and so joins no line.
             in_turn: watch.in_turn && seen.is_some(),
             read,
             key,
@@ -131,6 +132,7 @@ impl<'a> Waiter<'a> {
             _ => self.change().await?,
         };
 
+        // The caller may have lost its access during the wait.
         self.caller.authorize(&self.read)?;
         let token = self.seen.as_ref().map(|seen| seen.encode(&self.key));
         let mut watched = Watched::new(token.unwrap_or_default(), changed);
@@ -207,7 +209,8 @@ impl<'a> Waiter<'a> {
         Instant::now() >= self.ends || behind_for >= Some(BEHIND_MAX)
     }
 
-    /// Waits until the result of a read may be out of date, after so many that found no change.
+    /// Waits until the result of a read may be out of date: for a wake-up, or until it is due.
+    /// `reads` counts the reads that have found no change; many of them add a pause.
     async fn wait(&self, known: Summary, reads: u32) {
         let until = known.due.map_or(self.ends, |due| due.min(self.ends));
         if let Some(further) = reads.checked_sub(PROMPT_READS) {
@@ -228,7 +231,8 @@ impl<'a> Waiter<'a> {
         })?
     }
 
-    /// Reads, and audits if the result is behind the token once more.
+    /// Reads. If the result is behind the token once more, or at the end of the wait, it audits: it
+    /// reads all live replicas, and asks whether any other node has a copy.
     async fn step(&mut self) -> Result<Step, Failure> {
         let gate = self.gate;
         let feed = &Arc::clone(&self.feed);

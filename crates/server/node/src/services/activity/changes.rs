@@ -76,6 +76,7 @@ impl Look {
         })
     }
 
+    /// Returns the event of an aborted change. `lost` has the nodes that have failed to join.
     fn aborted(&self, Decision { number, lost, .. }: &Decision) -> ClusterEvent {
         let Some(first) = lost.first() else {
             let text = format!("membership change {number} was cancelled");

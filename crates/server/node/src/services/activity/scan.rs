@@ -74,6 +74,7 @@ pub(crate) async fn run(base: &Base, scan: &Scan, quotas: &Quotas, worker: &Work
         for (done, partition) in (1..).zip(&owned) {
             scan.until_wanted(worker).await;
             let visit = |key: &ObjectKey, usage: Usage| {
+                // Offers the key to the list of the largest ones.
                 quotas.largest.note(key, usage.bytes, usage.bytes);
             };
             for (keyspace, usage) in reader.count(ring.range_of(*partition), visit).await? {
@@ -90,6 +91,7 @@ pub(crate) async fn run(base: &Base, scan: &Scan, quotas: &Quotas, worker: &Work
         *scan.counted.lock() = counted;
         // Keys that this pass has not met are no longer among the largest.
         quotas.largest.sweep();
+        // The rest grows with the work of the pass, so that counting takes little of the CPU.
         worker.rest(REST_MIN.max(reader.busy() * REST_FACTOR)).await;
     }
 }

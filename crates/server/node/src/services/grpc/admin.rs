@@ -173,8 +173,8 @@ impl Services {
     pub async fn leave(&self, _: pb::LeaveRequest) -> Result<pb::LeaveResponse, AdminError> {
         let core = &self.core;
         let gossip = core.cluster.gossip();
-        // An earlier request that an operator has cancelled is taken back first. The guard allows a
-        // new one.
+        // An earlier request of this node that an operator has cancelled is taken back first.
+        // `_alone` is the lock that a node must hold to make a new request.
         let _alone = withdrawal::apply(core, &core.metadata).await?;
         let refused = |reason: &str| AdminError::Precondition(reason.to_owned());
         let needed = core.members_needed();
@@ -250,6 +250,7 @@ impl Services {
         let WeightAndZone { weight, zone } = ordered;
         let said = gossip.with(|gossip| gossip.set_place(weight, zone));
         said.map_err(|error| AdminError::InvalidArgument(error.to_string()))?;
+        // The operator has now chosen the place, which ends a reported problem with the zone.
         core.problems.clear(Kind::Zone, "");
         core.cluster.refresh();
         gossip.gossip_now();
@@ -355,7 +356,7 @@ impl Services {
 }
 
 impl Services {
-    /// Reads this node's copy of a key in the present incarnation of its keyspace.
+    /// Reads this node's copy of a key, in its keyspace as that has been since it was last cleared.
     pub(super) fn own_copy(&self, key: ObjectKey) -> Result<ReplicaState, AdminError> {
         let core = &self.core;
         let present = core.keyspaces.present(key.keyspace());

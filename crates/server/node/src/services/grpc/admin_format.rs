@@ -55,11 +55,13 @@ pub(super) fn open_change(
         partitions_gained: count(progress.partitions),
         partitions_streamed: count(progress.complete),
         altered: names(altered(ring_state, open)),
+        // What this node must do to reach the next stage.
         duty: Stage::after(stage).map_or("", Stage::duty).to_owned(),
     })
 }
 
-/// Returns the membership requests that wait for a change. Without the catalog, only removals go on.
+/// Returns the membership requests that wait for a change. Until the migration from an earlier
+/// release has made the catalog of settings, only removals go on.
 pub(super) fn pending_requests(gossip: &Gossip, has_catalog: bool) -> Vec<pb::PendingWish> {
     let is_held_back = |node| !has_catalog && !gossip.removals().contains(&node);
     let show = |pending: PendingRequest| pb::PendingWish {

@@ -2,7 +2,8 @@
 //! certificates all appear as settings with a name and a value. `cluster::settings` has the rules.
 //!
 //! A *switch* is a setting that turns a feature on. An *incarnation* is one life of a keyspace,
-//! until it is cleared.
+//! until it is cleared. *Late keys* were set aside when their keyspace was created or restored. The
+//! *catalog* holds the keyspaces and settings that the members have agreed on.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -94,6 +95,7 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
         .filter(|(keyspace, _)| is_wanted(keyspace.as_str()))
     {
         let name = keyspace.as_str();
+        // The members that a creation or a drop in progress waits for.
         let mut waits_for = if of.pending {
             metadata.creation_waits_for(core, name)
         } else {
@@ -106,6 +108,7 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
         let meaning = "settings of a keyspace: see `dynamokv keyspace`";
         let setting = pb::ClusterSetting {
             unaware: names(waits_for),
+            // Some settings are left out of this value, and get entries of their own below.
             ..set(Name::Keyspace(name), of.split().0, meaning)
         };
         settings.push(with_usage(core, keyspace, setting));
@@ -133,6 +136,7 @@ pub(super) fn show(core: &DataPath, is_wanted: impl Fn(&str) -> bool) -> pb::Set
     }));
     settings.sort_by(|one, other| one.name.cmp(&other.name));
 
+    // Changes are counted both in the catalog, and in the record that gossip carries.
     let (commands, writer) = metadata.catalog.version();
     let writer = writer.or((record.version() > 0).then(|| record.writer()));
     pb::SettingsResponse {

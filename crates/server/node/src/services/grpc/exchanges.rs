@@ -17,6 +17,7 @@ use super::admin_format::count;
 pub(super) fn report(repair: &Repair) -> pb::ExchangesResponse {
     let rows = repair.led_pairs();
     let now = Instant::now();
+    // The Merkle trees are built in parts, the *buckets*. `counted` is the number of those built.
     let (counted, buckets) = repair.trees().ready_share();
     let total = repair.exchanged();
 

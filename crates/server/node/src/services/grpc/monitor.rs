@@ -56,6 +56,7 @@ impl Services {
     }
 
     pub fn read_usage(&self) -> pb::ReadUsageResponse {
+        // Returns the last count of this node's data, and asks for a new one in the background.
         let counted = self.activity.scan.look();
         let rates = self
             .activity
@@ -135,6 +136,7 @@ impl Services {
         })
     }
 
+    /// Records an admin command as an event of this node, and gossips it to the others.
     pub fn command_ended(&self, by: &str, text: String) {
         let cluster = &self.core.cluster;
         let text = cluster.with_names(&text.replace("this node", &self.core.me.to_string()));

@@ -4,6 +4,10 @@
 //! A request carries a *fence*, which tells what its sender knows of the ring, and is refused if
 //! that is too old for this node's *view* of the cluster. An *envelope* names the sender and the
 //! addressee of a message. `planted::is` switches on a deliberate bug, and only in tests.
+//!
+//! In *quarantine*, after its start, a node serves no requests until other members have checked
+//! that its disk is not outdated. A *prefetch* loads records into the cache. An *incarnation* is
+//! one life of a keyspace, until it is cleared.
 
 use std::sync::Arc;
 
@@ -32,7 +36,7 @@ use crate::repair::{expiry, tombstone_gc};
 use crate::requests::{items, keys, other_data};
 
 /// Adds reason and limit to the error of a forwarded write, so that the client gets them through
-/// any node. A refusal is for the node that has forwarded.
+/// any node. A refusal stays as it is, since the node that has forwarded must handle it.
 fn reported(node: NodeId, error: Error) -> Error {
     if matches!(error, Error::Refused(_)) {
         return error;
@@ -47,6 +51,7 @@ fn key_of(write: &ReplicaWrite) -> &ObjectKey {
 impl PeerService for Services {
     async fn internal_put(&self, write: ReplicaWrite) -> Result<(), ReplicaError> {
         self.core.prefetch([&write.key]).await;
+        // Waits while the disk takes no writes.
         self.core.admit_copy().await?;
         self.admit_once_started().await?;
         self.check_ordinary(&write.key)?;
@@ -76,8 +81,8 @@ impl PeerService for Services {
         }
 
         let fences: Vec<Fence> = writes.iter().map(|write| write.fence).collect();
-        // As for a single write, the fences are checked again, but only if the requirement has
-        // changed.
+        // As for a single write, the fences are checked again, but only if this node has meanwhile
+        // begun to require a newer one.
         let before = self.core.cluster.view().required;
         let mut results = self.core.replica.write_all(writes).await;
         if self.core.cluster.view().required != before {
@@ -136,6 +141,7 @@ impl PeerService for Services {
         let settings = self.core.keyspaces.get(forwarded.put.key.keyspace());
         keyspaces::check_ttl(&settings, &forwarded.put)?;
         expiry::check_clock(&self.core.clock, &mut forwarded.put)?;
+        // A writer that has seen no value may not know that the key is a counter, set or map.
         if other_data::is_blind_put(&forwarded.put, write_options)
             && !planted::is("forwarded-put-unchecked")
         {
@@ -254,6 +260,8 @@ impl Services {
         match request {
             repair::Request::FetchRange(request) => {
                 let partitions = source::partitions(&self.repair, &view, &request)?;
+                // Before it sends data for the next ring, this node must refuse writes that would
+                // miss that ring.
                 self.core.cluster.seal_as_source(&fence)?;
                 let page = source::page(&self.repair, &view, &request, &partitions);
                 page.await.map(repair::Response::Page)
@@ -276,6 +284,7 @@ impl Services {
     ) -> Result<bool, ReplicaError> {
         let done = restart_ticket::answer(&self.core, &self.tickets, node, ticket, redeem).await;
         let done = done.map_err(|error| ReplicaError::Failed(error.to_string()))?;
+        // While this node has partitions to refill, a missing ticket proves nothing.
         if redeem && !done && !self.core.cluster.view().forgotten.is_empty() {
             let why = "this node's disk has lost data, perhaps the ticket too";
             return Err(ReplicaError::Failed(why.to_owned()));
@@ -302,12 +311,16 @@ impl Services {
         if !read.as_fallback || !self.may_be_fallback(&read.key) {
             self.check_ordinary(&read.key)?;
         }
+        // A node that has missed membership changes may have an incomplete copy.
         self.core.cluster.check_not_behind(&read.fence)?;
         self.core.replica.read(read)
     }
 
-    /// Returns whether this node answers a read as a fallback. For a late key only owners do, which
-    /// the repair of damage asks in this way. Others would help an outdated coordinator to a quorum.
+    /// Returns whether this node answers a read as a fallback.
+    ///
+    /// For a *late key*, which was set aside in an earlier incarnation, only owners do, since the
+    /// repair of damage asks them in this way. Other nodes would help an outdated coordinator to a
+    /// quorum.
     fn may_be_fallback(&self, key: &ObjectKey) -> bool {
         let core = &self.core;
         if !core.keyspaces.is_superseded(key.keyspace()) {

@@ -43,6 +43,7 @@ impl Services {
         }
 
         let number = number_of(&request)?;
+        // In a small ring, comparing the hashes of partitions is too short for a thread of its own.
         let is_light = number == COMPARE_PARTITIONS && self.repair.compares_in_place();
         if is_light || NON_BLOCKING.contains(&number) {
             return self.dispatch(fence, request).await;
@@ -53,6 +54,8 @@ impl Services {
     /// Decodes a request, and answers it. If two kinds had the same number, the compiler would
     /// report an unreachable pattern here.
     async fn dispatch(&self, fence: Fence, request: Bytes) -> Result<Bytes, ReplicaError> {
+        // `self.admit` below refuses a sender whose fence is too old, and all while this node
+        // starts. `check_ordinary` refuses one that has missed a change of the keyspace.
         let core = &self.core;
         let metadata = &core.metadata;
         let catalog = &metadata.catalog;

@@ -78,8 +78,8 @@ impl Services {
             .iter()
             .map(|record| record.keyspace.as_str())
             .collect();
-        // A batch counts only while the checkpoint begins with its `fence`. So a restore that was
-        // ended or taken over writes no more.
+        // Each batch carries a text, its `fence`, and is accepted only while the checkpoint begins
+        // with that. So a restore that was ended or taken over writes no more.
         for name in names {
             if let Ok(keyspace) = Keyspace::new(name)
                 && !backups::passes_fence(
@@ -146,6 +146,7 @@ impl Services {
 
         let tokens = async { token_commands::list(core, metadata, 0, usize::MAX) };
         for token in core.blocking.run(tokens).await {
+            // A revoked token has no hash.
             match token.hash {
                 Some(_) => state.tokens += u64::from(token.expires_s > state.now_ms / 1_000),
                 None => state.revoked_tokens.push(format!("{:016x}", token.id)),

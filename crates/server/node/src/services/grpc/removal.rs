@@ -56,6 +56,7 @@ pub(super) async fn remove_zone(
     // A gossiped removal cannot be withdrawn, so a disk that cannot save it must fail the command
     // first.
     removal.test_disk().await?;
+    // A node of the zone may still be joining. Its join is withdrawn or aborted first.
     for node in &lost {
         removal.end_join(*node).await?;
     }
@@ -119,6 +120,7 @@ fn lost_nodes(gossip: &Gossip, zone: &Zone, replicas: usize) -> Result<BTreeSet<
         ));
     }
 
+    // `needed` has the nodes that take part in a membership change.
     let live: BTreeSet<NodeId> = ring_state
         .needed()
         .into_iter()

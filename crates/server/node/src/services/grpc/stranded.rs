@@ -62,6 +62,7 @@ pub(super) async fn find(
 /// Returns the number of records that an obstacle concerns; `None` if they were not counted.
 fn concerned(obstacle: Obstacle, count: &Count) -> Option<u64> {
     Some(match obstacle {
+        // Elements are counters, members and fields. `numbers` counts those that have a number.
         Obstacle::NoCrdtTtl | Obstacle::NoRedis => count.types?.elements,
         Obstacle::Ttl => count.types?.numbers,
     })

@@ -23,6 +23,7 @@ pub(crate) fn awaited(gossip: &Gossip, view: &View) -> BTreeSet<NodeId> {
         return awaited;
     };
 
+    // No node waits for the *excused* ones, which are being removed.
     let needed = &ring_state.needed() - &gossip.change_view().excused;
     let absent = gossip.absent();
     let sources = lacking_sources(gossip, view, &needed);
@@ -79,6 +80,7 @@ pub(super) fn pending(gossip: &Gossip, audience: Audience) -> Vec<(NodeId, Strin
     let is_wanted =
         |wish: &PendingRequest| wish.wish == MembershipRequest::Remove || gossip.is_live(wish.node);
 
+    // Only reasons that an operator must mend are reported, each with advice.
     let waits_in_vain = |wish: PendingRequest| {
         let reason = match wish.waits_for? {
             // A dead node counts as live for some seconds, above all on a node that has just started.

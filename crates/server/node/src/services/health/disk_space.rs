@@ -23,6 +23,7 @@ pub(crate) async fn watch(health: &HealthChecks) {
         let engine = Arc::clone(&engine);
         let shortage = Box::pin(async move { shortage(engine.as_ref()) });
         let shortage = health.blocking.run_loop(Duty::Background, shortage);
+        // Reports the shortage as a problem of this node, or ends that problem.
         health.problems.replace(Kind::DiskLow, own(shortage.await));
         ticks::sleep(LOOK_EVERY).await;
     }

@@ -21,6 +21,8 @@ pub(super) fn check(health: &HealthChecks, view: &View) {
     let engine = health.store.engine();
     let problems = &health.problems;
     let has_only_copies = lost::has_only_copies(view);
+    // A damaged linearizable key is usually deleted, and fetched from the other replicas. Without
+    // any, it is kept, so that reads report the damage.
     health.registers.acceptor.keep_damaged(has_only_copies);
     let named = engine.losses().into_iter();
     let named = named.filter(|loss| loss.entry.is_some());

@@ -101,10 +101,13 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
     loop {
         check(health);
         health.problems.log();
+        // Tells the others whether this node still lacks registers of its partitions.
         catch_up::gossip_voter_state(&health.registers);
 
         let own = own_kinds(&health.problems.all());
-        // The default quorums may need the very member that is to be replaced.
+        // This node consents that a new node replaces its *former self*, the dead member whose
+        // address it has, only while it has all its own data. A lack of quorums is no obstacle:
+        // they may need the very member that is to be replaced.
         let reasons = health.problems.not_ready();
         let is_refilled = reasons.iter().all(|reason| reason.kind == Kind::Quorum)
             && health.problems.of_kind(Kind::Refill).is_none();
@@ -116,7 +119,8 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
             has_changed
         });
 
-        // Reads go by these problems, and gossip tells only of those of other nodes.
+        // The view records which nodes report a full disk or memory. Gossip refreshes it only for
+        // the problems of other nodes, so this node does that for its own.
         if has_changed {
             health.cluster.refresh();
         }
@@ -217,6 +221,7 @@ fn membership(health: &HealthChecks, view: &View) {
     problems.replace(Kind::Quorum, own(isolation.filter(|_| member && !starting)));
 
     problems.replace(Kind::Clock, own(health.clock.disagreement()));
+    // An uncertain time matters only to a node that has values which expire.
     let doubt = health.clock.doubt();
     let doubt = doubt.filter(|_| health.store.has_expiring_values());
     problems.replace(Kind::Expiry, own(doubt));
@@ -225,7 +230,8 @@ fn membership(health: &HealthChecks, view: &View) {
     let forgotten = view.forgotten.iter();
     let left = forgotten.filter(|id| view.current.owns(view.me, **id));
     let mut left: BTreeSet<_> = left.copied().collect();
-    // Every node catches up when the first linearizable keyspace is created, and after a start.
+    // Partitions whose registers it has yet to fetch count too. Every node fetches them when the
+    // first linearizable keyspace is created, and after a start.
     if health.keyspaces.serves_linearizable() && !starting {
         left.extend(catch_up::unusable(&health.registers, view));
     }
@@ -268,7 +274,8 @@ fn bootstrap(health: &HealthChecks, view: &View) {
         && view.current.members().len() > 1
         && !address.is_ok_and(|address| address.ip().is_loopback());
 
-    // For a packaged single node, both come from a file that `seeds` turns off.
+    // The problem names the cluster and the directory, since a packaged single node has both from a
+    // file that the setting `seeds` turns off.
     let details = is_at_risk.then(|| {
         let directory = health.config.data_dir.display();
         format!("cluster {}, data in {directory}", health.config.cluster)
@@ -288,6 +295,7 @@ fn outside_the_rings(health: &HealthChecks, view: &View, is_outside: bool) {
     let is_leaving = matches!(status, Status::Leaving | Status::Left);
 
     let waiting = gossip.with(|gossip| former_selves::waiting(gossip, view, &health.config));
+    // A member of the ring, the *former self*, had this node's address, and keeps it from joining.
     let held = waiting.and_then(|waiting| Some((waiting.former_self, waiting.obstacle?)));
     let joining = (is_outside && !is_leaving && held.is_none()).then_some("");
     health.problems.replace(Kind::AddressTaken, held);
@@ -428,7 +436,8 @@ fn counts(health: &HealthChecks, view: &View) {
 
     let damaged = counters.damaged_records;
     let damage = has_grown(Kind::Damage, damaged).then(|| counted(damaged, "time", "times"));
-    // Lost keys have their own kind, which ends with the remedy.
+    // Damage to the only copies is reported as `Kind::Lost` instead, which ends once the keys are
+    // written or deleted.
     let is_told = health.has_lost_keys.load(Ordering::Relaxed) && lost::has_only_copies(view);
     let damage = damage.filter(|_| !is_told);
     health.problems.replace(Kind::Damage, own(damage));
@@ -580,7 +589,8 @@ fn displaced(gossip: &Gossip, view: &View) -> Vec<(NodeId, String)> {
         let address = known.get(&id)?.address.as_str();
         let other = at.get(address)?;
 
-        // A replacement may use the address. It names itself until it has met the cluster.
+        // A replacement may use the address. Until it has met the cluster, it gives its own id as
+        // the one that it replaces.
         let replaced = other.replaces();
         let is_replacement = replaced == Some(id) || replaced == Some(other.id);
         (!is_replacement).then(|| (id, format!("{} at {address}", other.id)))

@@ -16,7 +16,8 @@ use crate::local::audience::Audience;
 use crate::local::problems::{Kind, Problem};
 use crate::membership::advice;
 
-/// Returns why this node cannot stand in for the next one yet.
+/// Checks that the next node may be stopped. The error says why this one cannot stand in for it
+/// yet.
 pub(crate) fn next_may_go(health: &HealthChecks, audience: Audience) -> Result<(), String> {
     let told = |problem: Problem| problem.addressed_to(audience).sentence();
     let view = health.cluster.view();
@@ -27,7 +28,7 @@ pub(crate) fn next_may_go(health: &HealthChecks, audience: Audience) -> Result<(
         )
     });
 
-    // What holds up a join is more telling than that it waits.
+    // For a node that is no full member, the reason also names the problem that holds it up.
     let with_cause = |reason: String| {
         let causes = [Kind::Removal, Kind::Pending, Kind::Change];
         match causes
@@ -59,7 +60,8 @@ pub(crate) fn next_may_go(health: &HealthChecks, audience: Audience) -> Result<(
         ));
     }
 
-    // A founder by `bootstrap` may be alone until it is ready, but the expected nodes run already.
+    // A node that has created the cluster by `bootstrap` may be alone until it is ready. With
+    // `expect`, the other nodes run already, so it waits for those that the quorums need.
     let members = view.current.members().len();
     if members < health.config.expect.min(health.members_needed()) {
         return Err("the other nodes are about to join the new cluster".to_owned());

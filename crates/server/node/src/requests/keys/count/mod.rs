@@ -5,6 +5,9 @@
 //! have that many. Any other partition is listed.
 //!
 //! A key that has only plain items does not count, since it does not exist for Redis clients.
+//!
+//! A *token* is the hash of a key. Listings are in the order of tokens, and each partition is a
+//! range of them.
 
 pub(crate) mod sums;
 
@@ -146,6 +149,8 @@ impl Counter<'_> {
                 return Ok(None);
             };
             let keyspace = &self.listing.request.keyspace;
+            // The cursor is the last listed key, or a made-up key shortly before `end`. If neither
+            // would advance the count, the listing goes on in spite of the time.
             let last = self.last_listed.as_ref().filter(|it| it.token() > start);
             if self.time.is_half_over()
                 && let Some(next) = cursor::resume_after(keyspace, start, last, &end)

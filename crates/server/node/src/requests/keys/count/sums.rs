@@ -99,6 +99,7 @@ pub(crate) fn own(core: &DataPath, view: &View, wanted: &Wanted) -> Result<Sums,
     };
 
     let mut sums = Vec::new();
+    // The answer ends before the first partition of which this node has no complete copy.
     for id in source::accepted(*first, further, is_complete)? {
         sums.push(match summer.settings.linearizable {
             true => summer.of_registers(id)?,
@@ -117,7 +118,7 @@ struct Summer<'a> {
     view: &'a View,
     keyspace: Keyspace,
     settings: KeyspaceSettings,
-    /// `None` if the clock is disputed.
+    /// Values that expire up to this time are hidden; `None` if this node cannot tell the time.
     now_ms: Option<u64>,
     /// The records that were read so far.
     records: usize,
@@ -128,6 +129,7 @@ impl Summer<'_> {
         let acceptor = &self.core.registers.acceptor;
         let ring = self.view.current.as_ref();
         let present = acceptor.present(ring, id, &self.keyspace, self.now_ms)?;
+        // An acceptor that is still catching up may lack registers, and must give no sum.
         owner::check_voter(self.core, id)?;
 
         Ok(present.map_or_else(Sum::default, |present| {
@@ -142,6 +144,7 @@ impl Summer<'_> {
     fn of_objects(&mut self, id: PartitionId) -> Result<Sum, ReplicaError> {
         let store = &self.core.store;
         let has_versions = store.has_key_index(self.view.current.partitions());
+        // The default sum says that this node cannot tell, so the coordinator lists the partition.
         let Some(now_ms) = self.now_ms.filter(|_| has_versions) else {
             return Ok(Sum::default());
         };
@@ -191,6 +194,7 @@ impl Summer<'_> {
 
         while self.records < records_max {
             let mut page = Page::new(self.core, self.view, &self.settings, &scan);
+            // Only the items of counters, sets and maps make a key count, not plain items.
             page.items = lifetime_and_elements();
             page.fill(&[id])?;
             self.records += page.cost();
@@ -198,7 +202,8 @@ impl Summer<'_> {
 
             for state in page.states.keys {
                 if state.key.sort().is_some() && !state.live {
-                    // Only a read can tell. The next count asks again, since dead items are then skipped.
+                    // This node could not tell whether the key has a live item; only a read can.
+                    // The result holds for no time, since the next listing skips the dead items.
                     return Ok((Sum::default(), 0));
                 }
 

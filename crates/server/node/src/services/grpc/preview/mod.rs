@@ -105,6 +105,7 @@ struct Change {
     live: BTreeSet<NodeId>,
     /// The nodes whose removal was requested earlier.
     removals: BTreeSet<NodeId>,
+    /// Whether the request only takes back joins, so that the members keep all data.
     gives_up_join: bool,
     before: RingMembers,
     target: RingMembers,
@@ -243,7 +244,8 @@ fn going(
     Ok(going)
 }
 
-/// Returns the members after the requested change, without those that are `going`.
+/// Returns the members after the requested change, without those that are `going`. `ordered` is the
+/// N that an operator has set earlier.
 fn planned(
     before: &RingMembers,
     request: &pb::PreviewChangeRequest,
@@ -287,6 +289,7 @@ fn planned(
 
     let asked = request.replicas.map(|asked| asked as usize);
     let replicas = asked.or(ordered).unwrap_or(before.replicas);
+    // N cannot be lowered to 1, but a cluster that has 1 may keep it.
     let least = before.replicas.min(2);
     if !(least..=REPLICAS_MAX).contains(&replicas) {
         return wrong(format!(

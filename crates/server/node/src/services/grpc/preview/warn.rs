@@ -51,7 +51,8 @@ pub(super) fn other_copies(target: &RingMembers, quorums: Quorums) -> Vec<String
     let read = quorums.read_of(copies).get();
     let write = quorums.write_of(copies).get();
 
-    // Quorums that fit into each zone, and overlap there, are chosen for local speed.
+    // Quorums that fit into the copies of one zone, and overlap there, were chosen for local speed,
+    // and get no warning.
     let zones: BTreeSet<&Zone> = target.members.iter().map(|member| &member.zone).collect();
     let are_local =
         read.max(write) * zones.len() <= copies && (read + write - 1) * zones.len() >= copies;
