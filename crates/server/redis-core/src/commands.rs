@@ -2,6 +2,7 @@
 //!
 //! A handler gets the one `Key` on which it runs, and the *words* of its command: the name, then
 //! the arguments. Each module has the rows of its commands, with name, arity and handler.
+//! The *arity* is the number of words, or the least number if it is negative.
 
 mod dump;
 mod expiry;
@@ -58,6 +59,7 @@ fn one<T: Decode>(key: &mut Key, words: &[Bytes], look_up: fn(&T, &Bytes) -> Rep
 
 /// Replies with what a collection has for each word after the key.
 fn each<T: Decode>(key: &mut Key, words: &[Bytes], look_up: fn(&T, &Bytes) -> Reply) -> Outcome {
+    // Fails early if the limits of the request have no room for so many replies.
     key.expect_replies(words.len())?;
     let names = &words[2..];
     key.look_up(names, |collection| {

@@ -98,8 +98,8 @@ struct Words {
 }
 
 impl Stamp {
-    /// Returns whether the key is certainly as it was `then`. One that has no version may have come
-    /// and gone before the memory of the store begins.
+    /// Returns whether the key is certainly as it was `then`. A key without a version may have been
+    /// written and deleted since, unless `then` is so recent that the store would remember that.
     pub fn continues(&self, then: &Self) -> bool {
         let state = |of: &Self| (of.incarnation, of.version, of.exists);
         let is_remembered = self.at_ms.saturating_sub(then.at_ms) < self.memory_ms;
@@ -254,6 +254,7 @@ impl Program {
             return Err(meter.exceed(Exceeded::Replies));
         }
 
+        // The reply counts only while it is encoded, and its encoding until the program ends.
         meter.hold(size.memory_bytes())?;
         meter.hold(length.end() + size_of::<Bytes>())?;
         let mut out = Vec::with_capacity(*length.end());

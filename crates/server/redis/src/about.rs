@@ -119,6 +119,7 @@ pub(crate) fn command(words: &[Bytes]) -> Reply {
         let movable = (spec.keys.0 == 0).then_some("movablekeys");
         (spec.name, spec.arity, [Some(flag), movable], spec.keys)
     });
+    // The commands that this crate runs itself have no flags and no keys.
     let own = VERBS
         .iter()
         .map(|&(_, name, arity)| (name, arity, [None; 2], (0, 0, 0)));

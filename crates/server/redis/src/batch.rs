@@ -15,8 +15,8 @@ use crate::fault::Fault;
 use crate::keyspace::{Keyspace, answer_in, interrupted, operation};
 use crate::width::ROUND_BYTES;
 
-/// Answers to reads are dropped beyond this size. They would keep the memory that the other
-/// requests of their batch wait for.
+/// Once the answers of a batch exceed this size, those to reads are dropped, and the reads run
+/// again alone. They would keep the memory that the other requests of the batch wait for.
 const KEPT_BYTES_MAX: usize = 2 * ROUND_BYTES;
 
 /// An encoded program for a key.
@@ -94,6 +94,7 @@ impl Keyspace<'_> {
             false => running.next().await,
         } {
             if let Ok(Response::Values(found)) = &outcome {
+                // The store answers again, so later failures get their full time of retries.
                 self.record_success();
                 bytes += found.values.last().map_or(0, |value| value.bytes.len());
             }
@@ -126,6 +127,7 @@ impl Keyspace<'_> {
     ) -> Option<Result<Answer, Fault>> {
         self.release(call.ticket, sent.as_ref().err());
         match sent {
+            // The refusal may concern only some of its commands.
             Err(fault) if fault.may_spare_some() => None,
             sent => Some(sent.and_then(|it| answer_in(it.try_into()?, call.commands))),
         }

@@ -163,10 +163,12 @@ impl<'a> Client<'a> {
         access: &Access,
     ) -> Result<Bytes, Fault> {
         let keyspace = self.keyspace(access);
+        // `resolve` turns `EVALSHA` into `EVAL`.
         let (verb, words) = match keyspace.resolve(parsed).await? {
             ParsedCommand::Keys(command) => return keyspace.command(command).await,
             ParsedCommand::Own(verb, words) => (verb, words),
             ParsedCommand::Unsupported(name, error) => {
+                // Tells the operators, since the client's library may hide the error.
                 keyspace.report(name).await;
                 return Err(error.into());
             }
@@ -185,6 +187,7 @@ impl<'a> Client<'a> {
                 Box::pin(info(keyspace, sections)).await
             }
             (Verb::Config, _) => {
+                // With many patterns, `by_size` keeps the work from holding up other clients.
                 let comparisons = words.len() * about::SETTINGS;
                 keyspace
                     .by_size(comparisons, || about::config(&words))
@@ -204,6 +207,8 @@ impl<'a> Client<'a> {
                     return Err(Fault::new("ERR timeout is negative"));
                 }
                 // Each write had its copies before its reply, and no further ones are confirmed.
+                // `admit(1)` counts one command against the quota, and returns the keyspace info.
+                // The first copy stands for the primary of Redis.
                 let copies = keyspace.admit(1).await?.copies;
                 Reply::Integer(copies.saturating_sub(1).into())
             }
@@ -265,6 +270,7 @@ impl<'a> Client<'a> {
         };
         let checked = checked.await;
         if checked.is_err() && self.is_stranger() {
+            // At the limit of connections, such a one is closed first.
             self.session.slot().set_anonymous(true);
         }
 
@@ -319,7 +325,8 @@ impl<'a> Client<'a> {
 
     async fn select(&mut self, word: &[u8], access: &Access) -> Result<Reply, Fault> {
         let database = Database::parse(&self.front.config, word)?;
-        // One attempt: without an answer, the next command asks again.
+        // A node is asked whether the keyspace can serve this database. `is_failing` limits that to
+        // one attempt: without an answer, the next command asks again.
         let keyspace = Keyspace {
             is_failing: &AtomicBool::new(true),
             ..self.keyspace(access).of(&database)
@@ -329,7 +336,8 @@ impl<'a> Client<'a> {
             false => None,
         };
 
-        // Some clients go on after an error, and must not write to the database before it.
+        // A number is selected even if it is refused. Some clients go on after the error, and must
+        // not then write to the database that was selected before.
         if obstacle.is_none() || database.number.is_some() {
             self.listed.profile().database = database.number.map_or(-1, i64::from);
             self.database = database;

@@ -50,7 +50,7 @@ impl Database {
         let keyspace = named.map_or(DEFAULT_KEYSPACE, String::as_str);
 
         let first = Self::new(keyspace.to_owned(), Some(0));
-        // The kind is presumed, which saves each new connection a request.
+        // If the port presumes that this keyspace runs programs, a new connection need not ask.
         if first.is_usual_first() && front.presumes_programs.load(Relaxed) {
             first.confirm(false);
         }
@@ -105,7 +105,9 @@ impl Database {
         self.is_confirmed.store(false, Relaxed);
     }
 
-    /// Returns whether the database would take over a keyspace that has another use.
+    /// Returns whether the database would, by its default name, take over a keyspace that has
+    /// another use. That is so if it `is_foreign`, not created as a database, or if the settings
+    /// give it to another number.
     fn would_adopt(&self, config: &Config, is_foreign: bool) -> bool {
         let is_default = |number| number > 0 && !config.databases.contains_key(&number);
         let is_taken = config.databases.values().any(|name| *name == self.keyspace);
@@ -159,8 +161,10 @@ impl Keyspace<'_> {
         }
 
         let asked = Instant::now();
+        // Asks a node, and counts no command against the quota.
         let keyspace_info = self.admit(0).await?;
-        // The first write may create the keyspace at any moment.
+        // The info of a keyspace that is not created yet is not kept, since the first write may
+        // create it at any moment.
         *self.database.recent.lock() =
             (!keyspace_info.is_unused).then(|| (asked, keyspace_info.clone()));
         Ok(keyspace_info)
@@ -218,6 +222,7 @@ impl Keyspace<'_> {
         };
 
         if self.database.number.is_some() {
+            // Tells the operators, since the client's library may hide the error.
             self.report("select").await;
         }
         Ok(Some(obstacle))
@@ -264,6 +269,7 @@ impl Keyspace<'_> {
         for database in due {
             if database.keyspace != self.name {
                 let other = self.of(&database);
+                // An obstacle alone does not fail the flush: the listing is sent all the same.
                 if other.obstacle().await?.is_some() {
                     database.confirm(false);
                 }

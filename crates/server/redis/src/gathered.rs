@@ -34,7 +34,8 @@ impl Gathered {
         self.memory += bytes + BESIDE_BYTES;
     }
 
-    /// Counts an answer of the store, which brings a charge of its own unless it is tiny.
+    /// Counts an answer of the store. Unless it is tiny, it has a charge of its own already, so at
+    /// most the size of a tiny one is added here.
     pub(crate) fn add_answer(&mut self, bytes: usize) {
         self.length += bytes;
         self.memory += bytes.min(Charge::OPERATION_BYTES) + BESIDE_BYTES;

@@ -6,6 +6,7 @@
 //! heavy jobs, which run beside those threads.
 //!
 //! A *program* is the Redis commands for one key, and *work* is estimated CPU time in nanoseconds.
+//! A *time slice* is the share of those threads' CPU time that one keyspace may take.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -115,7 +116,7 @@ impl Keyspace<'_> {
         }
 
         // Any caller can select a keyspace, but only one with a role may use up its share of the
-        // lanes.
+        // lanes. So a node checks the role first, and counts 0 commands against the quota.
         Box::pin(self.admit(0)).await?;
         Ok(Box::pin(self.lane()).await?.run_in_place(job))
     }

@@ -86,7 +86,7 @@ fn of_process(front: &FrontEnd) -> Vec<(&'static str, String)> {
 
 /// Returns a line for each database that has keys.
 async fn sizes(keyspace: Keyspace<'_>) -> Option<String> {
-    // The keyspace query would be refused, and audited.
+    // Without a role, the request for the sizes would be refused, and recorded in the audit log.
     if !keyspace.access.can_read_in(keyspace.name) {
         return None;
     }

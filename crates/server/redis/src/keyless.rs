@@ -79,7 +79,8 @@ impl Keyspace<'_> {
         keyspace_info
     }
 
-    /// Reports a command with several keys, and returns its error. Libraries raise that code.
+    /// Reports a command with several keys, and returns its error. That has the code `CROSSSLOT`,
+    /// which client libraries raise instead of hiding it.
     pub(crate) async fn refuse_several(&self, command: &str) -> Fault {
         let keyspace_info = self.report(command).await.unwrap_or_default();
         let reason = explain(command, self.name, keyspace_info.is_unused);
@@ -101,6 +102,8 @@ impl Keyspace<'_> {
         let context = about::context();
         let retry_timeout = self.front.config.timeout * 2;
         let slices = &self.front.slices;
+        // `heavy::run` limits the work, and moves a long program off the threads that serve
+        // clients.
         let ran = heavy::run(slices, self.name, retry_timeout, move |allowance, work| {
             let key = match &name {
                 Some(name) => Key::new(name.clone(), None, context),
@@ -118,6 +121,7 @@ impl Keyspace<'_> {
                 let mut charge = self.account.charge(Purpose::Reply);
                 charge.reserve_now(answer.replies.iter().map(Bytes::len).sum())?;
 
+                // A script has failed where Redis would have run it.
                 if answer.replies.iter().any(|reply| is_our_refusal(reply)) {
                     self.report("eval").await;
                 }

@@ -5,6 +5,7 @@
 //! been applied. It is *late* if this process has [stalled](crate::stall) since it arrived.
 //!
 //! A write has a *ticket*, which holds its idempotency key in a reusable *slot*.
+//! A *gateway* is a process that forwards requests to the nodes.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -56,7 +57,7 @@ pub(crate) struct Keyspace<'a> {
     /// Whether the last request was retried in vain. The next ones are then refused sooner, or a
     /// pipeline would take minutes to fail.
     pub(crate) is_failing: &'a AtomicBool,
-    /// How many keys of a snapshot are read together.
+    /// How many keys a read of several keys, a *snapshot*, fetches together.
     pub(crate) snapshot_width: &'a Mutex<Width>,
 }
 
@@ -77,6 +78,7 @@ impl<'a> Keyspace<'a> {
         }
 
         let words = program.commands.iter().map(|it| it.words().len()).sum();
+        // `by_size` keeps the encoding of a large program from holding up other clients.
         let encoded = self.by_size(words, || program.encode()).await?;
         Write::check_program(&encoded, self.front.config.value_bytes_max)?;
 
@@ -86,6 +88,7 @@ impl<'a> Keyspace<'a> {
         self.release(ticket, sent.as_ref().err());
 
         let answer = answer_in(sent?, program.commands.len())?;
+        // Operators are told of a script that has failed where Redis would have run it.
         if program.has_script() && answer.replies.iter().any(|it| is_our_refusal(it)) {
             Box::pin(self.report("eval")).await;
         }
@@ -101,6 +104,7 @@ impl<'a> Keyspace<'a> {
 
     /// Runs one command on a key, and returns its encoded reply.
     pub(crate) async fn one(&self, key: &Bytes, command: Command) -> Result<Bytes, Fault> {
+        // With siblings, a command becomes requests on a counter, set or map instead of a program.
         if self.database.may_keep_siblings()
             && !key.is_empty()
             && let Some(reply) = Box::pin(self.run_on_crdt(key, &command)).await?
@@ -138,6 +142,7 @@ impl<'a> Keyspace<'a> {
     where
         R: TryFrom<Response, Error = Failure>,
     {
+        // The first request of a connection asks whether the keyspace can serve it.
         self.confirm().await?;
 
         let response = self.retry(Request::new(self.name, key, operation)).await;
@@ -166,6 +171,7 @@ impl<'a> Keyspace<'a> {
     ) -> Result<Response, Fault> {
         let mut failures = 0;
         let mut is_in_doubt = false;
+        // Whether the next attempt can change data. A request without a key is only a query.
         let mut can_write = request.method().is_write() && !request.key.is_empty();
         // The age of the first attempt at `began`.
         let mut age = Duration::ZERO;
@@ -185,7 +191,9 @@ impl<'a> Keyspace<'a> {
             }
             if let Operation::Mutation(mutation) = &mut request.operation {
                 if is_late {
-                    // The clock of `began` stands still while the machine is suspended.
+                    // The clock of `began` stands still while the machine is suspended, so the
+                    // length of the stall is added. From here on, the request only settles the
+                    // write.
                     let period = Box::pin(self.arrival.period().renewed()).await;
                     age = began.elapsed() + period.last_pause();
                     began = Instant::now();

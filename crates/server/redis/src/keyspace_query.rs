@@ -58,7 +58,8 @@ impl KeyspaceQuery {
     }
 }
 
-/// Returns whether a request only validates a read of a pipeline, which metrics have counted.
+/// Returns whether a request only asks if a key has changed since a pipeline has read it. Metrics
+/// have counted that read already.
 pub fn is_validation(request: &Request) -> bool {
     matches!(&request.operation, Operation::Get(get) if Outline::of(&get.program).is_validation())
 }
@@ -96,7 +97,8 @@ pub struct KeyspaceInfo {
     /// Whether it keeps siblings, and lacks the setting that lets Redis clients write.
     #[prost(bool, tag = "19")]
     pub refuses_writes: bool,
-    /// `None` if no count was asked for, or before the switch `format-11`.
+    /// `None` if no count was asked for, or while a member may be of 0.1.1 (before the switch
+    /// `format-11`).
     #[prost(message, optional, tag = "20")]
     pub count: Option<Count>,
 }

@@ -78,7 +78,8 @@ impl<S: Connection> Link<S> {
         if let Some(charge) = &mut charge
             && std::mem::take(&mut self.has_completed)
         {
-            // The rest of the input would keep the buffer of a large request.
+            // The unparsed rest is copied out, or it would keep the buffer of a large request
+            // alive.
             self.input = BytesMut::from(&self.input[..]);
             charge.set(queued.min(charge.bytes()));
         }
@@ -94,10 +95,13 @@ impl<S: Connection> Link<S> {
             let reserved = self.send_during(pin!(charge.reserve(bytes)), sends).await;
             reserved.inspect_err(|error| self.refuse_if_large(error))?;
         }
+        // Only the client can free this memory, by finishing its request. If it is slow while
+        // others wait for memory, its connection is closed.
         charge.set_awaits_client(true);
         self.requests = Some(charge);
 
-        // A buffer that doubles would take up to twice the charge.
+        // The buffer is sized for the arriving word at once. If it grew by doubling, it could take
+        // twice as much as is charged.
         let capacity = self.parser.word_bytes() + READ_BYTES / 8;
         if capacity > self.input.capacity().max(READ_BYTES) {
             let mut input = BytesMut::with_capacity(capacity);
@@ -167,7 +171,8 @@ impl<S: Connection> Link<S> {
             self.input = BytesMut::new();
         }
         if self.input.is_empty() {
-            // The end of the buffer would cut a pipeline in two.
+            // Reading starts again at the front of the buffer. With little room left at its end, a
+            // pipeline would be read in two parts.
             let _ = self.input.try_reclaim(READ_BYTES);
         }
         if self.input.capacity() - self.input.len() < READ_BYTES / 8 {

@@ -109,6 +109,7 @@ impl Keyspace<'_> {
         let mut has_begun = false;
         let deleted = async {
             while let Some(page) = pages.next().await? {
+                // `each` runs the command once for each key.
                 has_begun |= !self.each("del", page.chunks(1)).await?.is_empty();
             }
             Ok(())

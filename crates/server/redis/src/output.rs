@@ -76,6 +76,7 @@ impl Output {
     }
 
     fn push_chunk(&mut self, chunk: Bytes) {
+        // `unsent` charges the chunk to the account until it is dropped.
         self.chunks.push_back(self.account.unsent(chunk));
     }
 }

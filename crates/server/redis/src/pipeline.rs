@@ -7,6 +7,8 @@
 //! A connection is *in doubt* after a command with an unknown outcome. That command may still take
 //! effect, so the commands that were sent behind it are refused. The *backlog* is what the client
 //! has sent during a [stall](crate::stall) of this process.
+//! A stall is a time in which the process did not run. An `Arrival` tells whether one has come
+//! since a request arrived; the request is then *late*.
 
 use std::io;
 use std::pin::pin;
@@ -75,6 +77,7 @@ pub(crate) async fn serve(client: Client<'_>, link: Link<impl Connection>) -> io
             biased;
             () = &mut stopping => break,
             () = &mut stalled => true,
+            // `true`: replies are sent during the wait.
             has_more = pipeline.link.receive(true) => if has_more? { false } else { break },
         };
 
@@ -145,7 +148,8 @@ impl<S: Connection> Pipeline<'_, S> {
             // Many commands never wait, and a long pipeline of them would keep the thread.
             consume_budget().await;
 
-            // What a client sent on seeing a refusal could not be told from its backlog.
+            // After a stall, no reply is sent merely because it is due. What the client sent on
+            // seeing a refusal could not be told from its backlog.
             let is_due = sent.elapsed() > DELAY_MAX && !self.has_stalled();
             if !self.is_in_doubt && (self.link.is_crowded() || is_due) {
                 self.link.send_some().await?;
@@ -197,6 +201,7 @@ impl<S: Connection> Pipeline<'_, S> {
         command.spec().group != Group::Scripts
             && self.client.transaction.is_none()
             && !self.is_in_doubt
+            // With siblings, only the reads of strings can run as programs.
             && (!self.client.database.may_keep_siblings() || reads_string(command))
             && matches!(Named::of(command.keys()), Named::One(_))
     }
@@ -315,7 +320,8 @@ impl<S: Connection> Pipeline<'_, S> {
         for command in commands {
             let length = Box::pin(self.run(Ok(ParsedCommand::Keys(command)))).await;
 
-            // With siblings no step that runs alone is a program, so only this tells its size.
+            // The sizes of replies decide how many steps a round takes. With siblings, a step that
+            // runs alone comes here, so its size is recorded here.
             if let Some(bytes) = length.filter(|_| self.client.database.may_keep_siblings()) {
                 self.window.width.record_success(1, bytes);
             }
@@ -348,8 +354,8 @@ impl<S: Connection> Pipeline<'_, S> {
         self.latest_arrival().is_late()
     }
 
-    /// Answers all that the client has sent up to the end of a stall, without its writes.
-    /// `awaited_until` is what an earlier stall has left.
+    /// Answers all that the client has sent up to the end of a stall, and refuses its writes.
+    /// `awaited_until` is the `backlog_until` of an earlier stall.
     async fn catch_up(&mut self, awaited_until: Option<Instant>) -> io::Result<()> {
         self.client.session.slot().account().record_progress();
         self.client.arrival.set_late();

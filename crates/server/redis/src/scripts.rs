@@ -1,6 +1,9 @@
 //! Caches the Lua scripts that clients have sent to this process, for each keyspace, and runs
 //! `SCRIPT`. A script travels whole to the node that runs it, so `EVALSHA` is resolved here, by its
 //! *digest*: the SHA-1 of the source.
+//!
+//! `admit(1)` has a node check the role of the caller, and count one command against the quota.
+//! `by_size` keeps long work from holding up other clients.
 
 use std::collections::{BTreeMap, VecDeque};
 

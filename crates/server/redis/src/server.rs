@@ -38,9 +38,9 @@ pub struct FrontEnd {
     pub(crate) connection_limit: Option<Limit>,
     /// The refused commands that were reported to a node lately.
     pub(crate) reports: Reports,
-    /// Whether a new connection takes the keyspace `redis` for one that runs programs, and so saves
-    /// a keyspace query. A [`Server`] waits until a node has said so; the store of a caller may
-    /// answer none.
+    /// Whether a new connection assumes that the keyspace `redis` keeps no siblings, and so need
+    /// not ask a node. A [`Server`] assumes that only once a node has said so. Without one it is
+    /// assumed from the start, since the caller's own store may not answer such queries.
     pub(crate) presumes_programs: AtomicBool,
     pub(crate) cursors: Cursors,
     /// When each keyspace has last passed the check of `PING`.

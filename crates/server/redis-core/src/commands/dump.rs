@@ -32,6 +32,7 @@ fn dump(key: &mut Key, _: &[Bytes]) -> Outcome {
     let Some((body, media_type)) = key.encoded()? else {
         return Ok(Reply::Null);
     };
+    // The copy counts against the request's limits of work and memory.
     key.meter.charge(cost::of_bytes(body.len()))?;
     key.meter.require_memory(body.len())?;
 
@@ -60,6 +61,7 @@ fn unpack(payload: &Bytes) -> Option<(Bytes, Option<String>)> {
 
 fn restore(key: &mut Key, words: &[Bytes]) -> Outcome {
     let mut replaces = false;
+    // The ttl is in milliseconds from now, or with `ABSTTL` since the Unix epoch (`PXAT`).
     let mut scale = PX;
     // No key is evicted, so these two options are only checked.
     let mut has_idle_time = false;
@@ -92,6 +94,7 @@ fn restore(key: &mut Key, words: &[Bytes]) -> Outcome {
     if ttl < 0 {
         return Err(error("ERR Invalid TTL value, must be >= 0"));
     }
+    // Redis might accept this payload, so `refuse` lets a script that ends here have no effect.
     let (body, media_type) = unpack(&words[3]).ok_or_else(|| key.refuse(INVALID_PAYLOAD))?;
     if Kind::of(media_type.as_deref()) != Kind::String {
         key.require_agreement(&words[0], " of a collection")?;

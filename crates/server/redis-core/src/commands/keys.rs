@@ -57,6 +57,8 @@ fn copy(key: &mut Key, words: &[Bytes]) -> Outcome {
             b"replace" => {}
             b"db" => {
                 if integer_in(options.value()?, i32::MIN.into()..=i32::MAX.into())? != 0 {
+                    // Redis might accept it, so `refuse` lets a script that ends here have no
+                    // effect.
                     return Err(key.refuse(error("ERR DB index is out of range")));
                 }
             }

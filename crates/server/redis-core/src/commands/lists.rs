@@ -3,6 +3,8 @@
 //!
 //! The key's `meter` limits a request: work is *charged* to it in estimated nanoseconds, and the
 //! `expect_` methods fail early if a reply would not fit.
+//! `key.change` returns the list for a write, given the bytes that it adds and frees. `key.shrink`
+//! deletes the key with its last item.
 
 use std::ops::Range;
 

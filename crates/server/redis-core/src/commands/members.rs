@@ -3,6 +3,8 @@
 //! A *member* here is also a field of a hash, and its *rank* is its position in the collection.
 //! `words` has the name of a command, then its arguments. Work is *charged* to the key's `meter` in
 //! estimated nanoseconds, and fails beyond the *allowance* of the request.
+//! `expect_replies` fails early if so many replies would not fit. `refuse` marks an error that
+//! Redis would not have had, so that a script which ends with it has no effect.
 
 use std::ops::Range;
 
@@ -40,6 +42,7 @@ pub(super) fn select<T: Members, P>(
     ranks: Range<usize>,
     part: impl Fn(Reply, Reply) -> P,
 ) -> Result<Vec<P>, Reply> {
+    // A `P` is one reply or a pair of them.
     key.expect_replies(ranks.len() * size_of::<P>() / size_of::<Reply>())?;
 
     let entries = key.read::<T>()?.entries(ranks.clone());

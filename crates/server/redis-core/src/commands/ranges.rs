@@ -1,6 +1,9 @@
 //! The Redis commands on ranges of sorted sets, such as `ZRANGE` and `ZCOUNT`. Each first turns its
 //! range into *ranks*, the positions of members from the lowest score on. `words` has the name of a
 //! command, then its arguments.
+//!
+//! `key.search` returns the set, and counts the work of that many look-ups against the limit of the
+//! request.
 
 use std::ops::Range;
 

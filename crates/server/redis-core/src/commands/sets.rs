@@ -71,6 +71,7 @@ fn srem(key: &mut Key, words: &[Bytes]) -> Outcome {
 
 fn spop(key: &mut Key, words: &[Bytes]) -> Outcome {
     let asked = pop_count(words)?;
+    // At most as many as the set has. Fails if their replies would not fit.
     let count = key.expect_elements::<Set>(asked.unwrap_or(1), 1)?;
     let takes_all = key.search::<Set>(count)?.len() == count;
 

@@ -155,6 +155,7 @@ fn pair(scored: Scored) -> (Reply, Reply) {
 
 /// Removes the members with the lowest or highest scores, and returns them in that order.
 fn pop(key: &mut Key, is_max: bool, count: usize) -> Result<Vec<(Reply, Reply)>, Reply> {
+    // At most as many as the set has. Fails unless two replies for each would fit.
     let count = key.expect_elements::<SortedSet>(count, 2)?;
     key.search::<SortedSet>(count)?;
     key.shrink(|set: &mut SortedSet| {

@@ -1,5 +1,7 @@
 //! The Redis commands that read a string, change a part of it, or count in it. `words` has the name
 //! of a command, then its arguments, and `anywhere` lets it run in a last-writer-wins keyspace too.
+//!
+//! The key's `meter` and `expect_replies` check the request's limits of work and memory.
 
 use bytes::{Bytes, BytesMut};
 
@@ -56,7 +58,8 @@ fn getrange(key: &mut Key, words: &[Bytes]) -> Outcome {
     let first = integer(&words[2])?;
     let mut last = integer(&words[3])?;
     let string = key.string()?.cloned().unwrap_or_default();
-    // Unlike the range of a list, one that ends before the string has its first byte.
+    // As in Redis, a range that ends before the start of the string returns its first byte, unless
+    // both indexes are negative and in the wrong order. That of a list would be empty.
     if position(last, string.len()).is_none() && (first >= 0 || first <= last) {
         last = 0;
     }

@@ -86,7 +86,8 @@ impl Key {
         })
     }
 
-    /// See [`Scan::of`].
+    /// Passes over the first `limit` records (fields, members or items) of a body, and lets
+    /// `choose` pick those to decode. See [`Scan::of`].
     pub(super) fn scan<T: Decode>(
         &mut self,
         body: &[u8],

@@ -110,6 +110,8 @@ impl Key {
 
     /// Returns the body for one more scan, or `None` if the read must use the decoded collection.
     fn begin_scan<T: Decode>(&mut self) -> Result<Option<Bytes>, Reply> {
+        // A *shared* collection is one that the store keeps between requests. It is used once it is
+        // decoded, or has been scanned so often that decoding pays.
         if self.shared::<T>().is_some_and(|it| !it.prefers_scan()) {
             return Ok(None);
         }

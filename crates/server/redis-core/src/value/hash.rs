@@ -3,6 +3,7 @@
 //! Each field with its value is a *record*, which lies in the stored bytes or, if a command has
 //! added it, in a numbered *slot* (see `records`). The *rank* of a field is its position in the
 //! hash.
+//! `records.share(id, n)` returns the field (0) or the value (1) of a record without a copy.
 
 use std::ops::Range;
 

@@ -55,7 +55,8 @@ impl<const HEAD: usize, const ELEMENTS: usize> Named<HEAD, ELEMENTS> {
         self.records.remove(id);
     }
 
-    /// See [`Records::note_order`].
+    /// Notes whether sorting has changed the order of the stored records, which the encoding must
+    /// know. See [`Records::note_order`].
     pub(super) fn note_order(&mut self, ids: impl Iterator<Item = Id>) {
         self.records.note_order(ids);
     }

@@ -21,7 +21,8 @@ pub(crate) struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// Returns whether it has this name. Both ends tell most names apart without a call.
+    /// Returns whether it has this name. The last and the first 4 bytes are compared first, since
+    /// they tell most names apart without a call of `memcmp`.
     #[inline]
     pub(crate) fn is_named(&self, name: &[u8]) -> bool {
         self.name.last_chunk::<4>() == name.last_chunk()
@@ -124,7 +125,8 @@ impl<const HEAD: usize, const ELEMENTS: usize> Records<HEAD, ELEMENTS> {
         self.element(id, 0)
     }
 
-    /// Returns a test for the records with this name. The first byte of a length tells most apart.
+    /// Returns a test for the records with this name. A name is stored behind its length, whose
+    /// first byte has the low 7 bits of that, and so rules out most records at once.
     pub(super) fn has_name(&self, name: &[u8]) -> impl Fn(&Id) -> bool {
         let stored = &self.stored[..];
         move |&id| match stored.get(id as usize + HEAD) {

@@ -11,7 +11,7 @@ const CHUNK_LEN: usize = if cfg!(test) { 2 } else { 320 };
 /// share the chunks that neither has changed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sequence<T> {
-    /// None is empty.
+    /// No chunk is empty.
     chunks: Vec<Arc<Vec<T>>>,
     /// For each chunk, the number of items up to its end.
     ends: Vec<u32>,

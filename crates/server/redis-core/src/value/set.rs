@@ -95,6 +95,7 @@ impl Decode for Set {
         // Any client can write a value, so its order is not trusted, nor that its members are
         // distinct.
         ids.sort_unstable_by_key(|&id| sort_key(records.name(id)));
+        // The encoding must know whether the sort has moved any record.
         records.note_order(ids.iter().copied());
 
         let is_distinct = ids

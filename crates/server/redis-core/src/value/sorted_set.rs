@@ -158,6 +158,7 @@ impl Decode for SortedSet {
         }
 
         order.sort_unstable_by(|&left, &right| set.compare(left, right));
+        // The encoding must know whether the sort has moved any record.
         set.records.note_order(order.iter().map(|it| it.id));
         set.order = Sequence::new(&order);
         Some(set)

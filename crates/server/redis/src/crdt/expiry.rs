@@ -79,6 +79,7 @@ impl CrdtCommand<'_> {
     }
 
     async fn refuse_renewal(&self, command: &Command) -> Fault {
+        // Tells the operators that a command was refused because the keyspace keeps siblings.
         self.keyspace.report(NEEDS_AGREEMENT).await;
         refusal(format!(
             "'{}' could undo a delete or a write of this plain value, since the keyspace {} keeps \

@@ -39,6 +39,7 @@ impl CrdtCommand<'_> {
     pub(super) async fn delete(&mut self) -> Result<Reply, Fault> {
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
+            // Fails once the whole command has taken too long.
             self.check_time()?;
             let mut delete = DeleteKey::default();
             delete.from = from;

@@ -1,5 +1,7 @@
 //! The Redis commands that read the members of a set or the fields of a hash, in a keyspace with
 //! siblings. A long reply is read page by page, and encoded as it arrives.
+//!
+//! An *element* is a member or a field. `send` runs one action on the key of the command.
 
 use bytes::Bytes;
 use dynamokv_api::crdt::{Action, Element, Elements, Kind};
@@ -34,6 +36,7 @@ impl CrdtCommand<'_> {
         reply: fn(Option<&Element>) -> Reply,
     ) -> Result<Bytes, Fault> {
         let mut parts = Parts::new(self.keyspace);
+        // Each batch of names fits into one request.
         for batch in batches(names, 1) {
             let found = self.send(Action::Get(batch.to_vec())).await?.elements;
             for name in batch {
@@ -90,6 +93,7 @@ impl CrdtCommand<'_> {
         };
 
         let mut parts = Parts::new(keyspace);
+        // The limit of work for matching the pattern, over all pages.
         let mut steps = STEPS_MAX;
         let mut from = start.clone().unwrap_or_default();
         let cursor = loop {

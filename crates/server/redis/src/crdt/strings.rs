@@ -27,6 +27,7 @@ struct Assignment {
 impl CrdtCommand<'_> {
     /// Reads the string: that of the counter, or else the one plain value.
     async fn string(&mut self) -> Result<Option<Bytes>, Fault> {
+        // A counter is the one element of its key, and has an empty name.
         if let Some(counter) = self.element(&Bytes::new()).await? {
             let number = counter.number.map(|number| number.to_string().into());
             return Ok(counter.bytes.or(number));
@@ -59,6 +60,7 @@ impl CrdtCommand<'_> {
         match self.string().await? {
             Some(string) => self.expiry(command, string).await,
             None => {
+                // No write is sent, so no node would check the caller's role for one.
                 self.keyspace.authorize_write(self.key).await?;
                 Ok(Reply::Null)
             }
@@ -86,13 +88,15 @@ impl CrdtCommand<'_> {
             Err(fault) if fault.is_unknown() => return Err(fault),
             Err(fault) if fault.reason() == Some(Reason::WrongType) => {}
             Err(fault) if fault.reason() == Some(Reason::KeyspaceKind) => {
+                // Tells the operators that a command was refused because of the kind of its
+                // keyspace.
                 self.keyspace.report(NEEDS_AGREEMENT).await;
                 return Err(fault);
             }
             outcome => return outcome,
         }
 
-        // The key exists, with another type.
+        // The key exists, with another type. So `NX` fails, and `XX` is met and can be dropped.
         if assignment.must_exist.take() == Some(false) {
             return Ok(assignment.skipped);
         }
@@ -140,7 +144,8 @@ impl CrdtCommand<'_> {
         })
     }
 
-    /// Runs a command on a value in memory. No time has passed there: that is for the node to say.
+    /// Runs a command on a value in memory. Its clock is 0, so that no expiry time counts as
+    /// passed: only the node can tell that.
     fn rehearse(&self, command: &Command, found: Option<Entry>) -> (Reply, Change) {
         let mut context = Context::at(0);
         context.value_bytes_max = self.keyspace.front.config.value_bytes_max;

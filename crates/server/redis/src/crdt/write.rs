@@ -20,6 +20,7 @@ impl CrdtCommand<'_> {
 
     /// Adds members, or sets fields that are each followed by their value.
     pub(super) async fn put(&mut self, words: &[Bytes]) -> Result<Reply, Fault> {
+        // The number of words for each member or field.
         let width = if self.kind == Kind::Map { 2 } else { 1 };
         let values = words.chunks(width).filter_map(|words| words.get(1));
         // All values are checked first, so that none is written if one is too long.

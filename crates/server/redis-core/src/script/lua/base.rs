@@ -3,6 +3,8 @@
 //!
 //! To *charge* is to count estimated nanoseconds against those limits, and the *hook* is the
 //! callback that charges for Lua instructions (see `session`).
+//! `errors::attempt` calls a function and catches its error, and `errors::refuse` raises an error
+//! that Redis would not have had.
 
 use mlua::{MultiValue, Nil, Result, Table, Value};
 
@@ -131,7 +133,8 @@ pub(super) fn set_environment(mut args: Args) -> Result<MultiValue> {
     args.forward("_G", "setfenv")
 }
 
-/// Returns the first argument, if that is a table but no library.
+/// Returns the first argument, if that is a table that a script may change. Libraries are
+/// read-only.
 pub(super) fn writable<'a>(args: &'a Args) -> Result<&'a Table> {
     let table = args.table(1)?;
     if library::is_library(args.lua, table)? {

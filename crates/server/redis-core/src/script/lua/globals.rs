@@ -16,7 +16,8 @@ pub(super) fn install(lua: &Lua, keys: &[Bytes], arguments: &[Bytes]) -> Result<
     let known = lua.create_table_with_capacity(0, 8)?;
     known.raw_set("KEYS", list(lua, keys)?)?;
     known.raw_set("ARGV", list(lua, arguments)?)?;
-    // The methods of strings would lead to Lua's own library otherwise.
+    // A string finds its methods through its metatable, which would otherwise lead a script to
+    // Lua's own library, whose work has no limit.
     let string = library::create(lua, strings::member)?;
     let methods = lua.create_table_from([("__index", &string), ("__metatable", &string)])?;
     lua.set_type_metatable::<LuaString>(Some(methods));
@@ -58,13 +59,14 @@ fn member(lua: &Lua, name: &str) -> Result<Value> {
         "pcall" => function(lua, base::pcall),
         "xpcall" => function(lua, base::xpcall),
         "rawset" | "setmetatable" => {
+            // These cost nothing, but must not change a read-only library.
             charged(lua, "_G", name, |args| base::writable(args).and(Ok(0)))
         }
         "unpack" => function(lua, tables::unpack),
         "setfenv" => function(lua, base::set_environment),
         "tonumber" => charged(lua, "_G", name, |args| Ok(args.bytes().saturating_mul(2))),
-        // Redis has these globals, so their absence is a refusal of this server, not a script's
-        // mistake.
+        // Redis has these globals, so their absence is no mistake of the script. `refuse` lets a
+        // script that ends with this error have no effect.
         "coroutine" | "newproxy" | "os" => Err(errors::refuse(lua, nonexistent(name))),
         _ => Err(errors::raise(lua, nonexistent(name))),
     }

@@ -41,6 +41,8 @@ pub(super) fn create_with(lua: &Lua, known: Table, members: Members) -> Result<T
     let find = lua.create_function(move |lua, (known, name): (Table, Value)| {
         charge(lua, 500)?;
         let member = match &name {
+            // The name is charged as a copy, since an error may quote it. `scope` releases that
+            // memory afterwards.
             Value::String(name) => session::scope(lua, || {
                 session::charge_copy(lua, LOSSY_COPIES * name.as_bytes().len())?;
                 members(lua, &name.to_string_lossy())
@@ -81,6 +83,7 @@ pub(super) fn function(
         charge(lua, 150 + 30 * values.len())?;
         if Session::of(lua)?.nesting == NESTING_MAX {
             let message = "C stack overflow";
+            // Redis allows more, so a script that ends with this error has no effect.
             errors::note_refusal(lua, message);
             return Err(errors::throw(lua, message));
         }

@@ -66,6 +66,7 @@ pub(super) fn eval(key: &mut Key, words: &[Bytes]) -> Result<Reply, Reply> {
         match source.compile(lua)? {
             Ok(script) => {
                 let reply = run(lua, script, &source)?;
+                // A script that has failed where Redis would not have must leave no writes.
                 Session::of(lua)?.undo_if_refused(&reply);
                 Ok(Ok(reply))
             }
@@ -94,7 +95,7 @@ fn interpret<T>(
     }
     let outcome = Session::of(&lua).map_err(failed)?.end(key);
 
-    // Closing the interpreter runs the collector, which allocates.
+    // Closing the interpreter runs the collector, which allocates. So 0 lifts the limit.
     lua.set_memory_limit(0).map_err(failed)?;
     outcome?;
     result.map_err(failed)?

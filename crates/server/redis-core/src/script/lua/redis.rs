@@ -102,6 +102,8 @@ fn run(lua: &Lua, words: Vec<Bytes>) -> Result<Reply> {
             Ok(command) => session.run(lua, &command)?,
             Err(_) => Reply::error(WRONG_ARITY),
         },
+        // Redis forbids some commands in scripts too. It serves the `missing` ones, so a script
+        // that ends with their error has no effect.
         _ if unserved::is_forbidden(name) => Reply::error(NOT_ALLOWED),
         _ => match unserved::missing(name) {
             Some(name) => session.key.refuse(Reply::error(format!(

@@ -214,7 +214,8 @@ fn all_matches(args: Args) -> Result<MultiValue> {
         from.set(found.resume());
         search.values(args.lua, &found)
     })?;
-    // Lua keeps the strings, because Rust can refer to only 8,000 values at a time.
+    // Subject and pattern are bound to the iterator as its arguments, so that Lua keeps them. The
+    // closure must not, because Rust can refer to only 8,000 Lua values at a time.
     charge(args.lua, 2_000)?;
     args.give(
         args.lua

@@ -117,7 +117,8 @@ fn remove(args: Args) -> Result<MultiValue> {
     args.give(removed)
 }
 
-/// Runs [`SHIFT`]. Only one of its four instructions can be slow, so the hook may come less often.
+/// Runs [`SHIFT`]. Only one of the four instructions of its loop can be slow, so the hook is called
+/// a quarter as often meanwhile.
 fn shift(lua: &Lua, table: &Table, first: i64, last: i64, step: i64) -> Result<()> {
     let shift = compiled_shift(lua)?;
     set_hook(lua, 4 * HOOK_INTERVAL)?;
@@ -154,8 +155,8 @@ fn sort(mut args: Args) -> Result<MultiValue> {
     args.forward("table", "sort")
 }
 
-/// Calls a function of Lua's own that calls its second argument in a loop. The hook sees no
-/// function in C, so the calls of one are charged.
+/// Calls a function of Lua's own that calls its second argument in a loop. The hook would not see a
+/// callback that is written in C, so such a one is wrapped in a function whose calls are charged.
 fn with_callback(mut args: Args, name: &str) -> Result<MultiValue> {
     // `Function::info` panics if the arguments fill the stack.
     args.expect_results(2)?;

@@ -34,7 +34,8 @@ impl Settings {
     }
 }
 
-/// Returns the error for nesting beyond `depth_max`, which is a script's own limit or else ours.
+/// Returns the error for nesting beyond `depth_max`. Unless the script has set that limit, Redis
+/// would not have failed, so `refuse` lets a script that ends with the error have no effect.
 fn too_deep(lua: &Lua, depth_max: usize, message: String) -> Error {
     match depth_max {
         DEPTH_MAX => errors::refuse(lua, message),
