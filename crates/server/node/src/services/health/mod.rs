@@ -119,8 +119,8 @@ pub(crate) async fn run(health: &HealthChecks, worker: &Worker) -> Ended {
             has_changed
         });
 
-        // The view records which nodes report a full disk or memory. Gossip refreshes it only for
-        // the problems of other nodes, so this node does that for its own.
+        // A refresh notes which nodes report a full disk or memory. Gossip causes one only for the
+        // problems of other nodes, so this node must do that for its own.
         if has_changed {
             health.cluster.refresh();
         }
