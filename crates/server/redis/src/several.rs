@@ -3,6 +3,9 @@
 //!
 //! Such a command is not atomic, so some need the keyspace setting `non-atomic`. `words` has the
 //! name of a command, then its arguments, and a *program* is the commands of one request.
+//!
+//! `by_size` runs a job whose work grows with its input so that it holds up no other client.
+//! `refuse_several` returns the error `CROSSSLOT`, and reports it to the operators.
 
 use std::collections::BTreeMap;
 use std::slice::Chunks;
@@ -24,7 +27,7 @@ pub(crate) const READS_MAX: usize = 32;
 /// their sizes tell how many of the next ones fit into these bytes.
 pub(crate) const FIRST_READS: usize = 8;
 const READ_BYTES_MAX: usize = 2 << 20;
-/// The bytes that are copied in one unit of `Keyspace::by_size`: the time of encoding one key.
+/// For the estimate of `by_size`: copying so many bytes takes as long as encoding one key.
 const BYTES_PER_ELEMENT: usize = 200;
 
 /// The keys that commands name.
@@ -90,7 +93,8 @@ impl Keyspace<'_> {
 
     /// Refuses a command that Redis runs atomically, unless the keyspace lets it go key by key.
     async fn require_non_atomic(&self, name: &str) -> Result<(), Fault> {
-        // The setting may just have been turned on, so a refusal asks anew.
+        // The setting may just have been turned on, so a refusal rests on fresh keyspace info.
+        // `admit(0)` fetches it, and counts no command against the quota.
         if self.recent_keyspace_info().await?.is_non_atomic || self.admit(0).await?.is_non_atomic {
             return Ok(());
         }
@@ -126,8 +130,10 @@ impl Keyspace<'_> {
         let is_write = Command::find(name.as_bytes()).is_some_and(|spec| spec.is_write);
         let calls: Vec<_> = calls.into_iter().collect();
         let mut replies = Vec::new();
+        // Counts the replies so far against the memory budget.
         let mut gathered = Gathered::new(self.account);
-        // The delete of a set or map reads pages, and writes many elements at once itself.
+        // With siblings, the delete of a set or map first reads its elements, and then writes many
+        // at once. So there even writes begin with as few keys as reads do.
         let only_writes = is_write && !self.keeps_siblings().await?;
         let mut at_once = if only_writes { WRITES_MAX } else { FIRST_READS };
         while replies.len() < calls.len() {
@@ -145,7 +151,8 @@ impl Keyspace<'_> {
                     Err(fault) => faults.push(fault),
                 }
             }
-            // The error of one key must not deny the effect on another.
+            // Report the error that admits the most effect. Otherwise "not applied" for one key
+            // could hide that another was, or may have been, written.
             let effect = |fault: &Fault| (fault.is_unknown(), fault.is_partial());
             match faults.into_iter().max_by_key(effect) {
                 Some(fault) if is_write && !replies.is_empty() => {
@@ -154,14 +161,16 @@ impl Keyspace<'_> {
                     return Err(fault.after(&format!("applied to {done} of {all} keys")));
                 }
                 Some(fault) => return Err(fault),
-                // What has taken effect is not refused, and its replies are short.
+                // Writes have taken effect, so they must not fail for lack of memory. Their replies
+                // are short anyway.
                 None if is_write => {}
                 None => {
                     gathered.reserve().await?;
                     at_once = (READ_BYTES_MAX / longest).clamp(1, READS_MAX);
                 }
             }
-            // A node that has all replicas itself answers reads without waiting.
+            // A node that has all replicas itself answers reads without waiting, so other tasks
+            // would not run before the last key.
             if part.len() < calls.len() {
                 tokio::task::yield_now().await;
             }
@@ -200,6 +209,7 @@ impl Keyspace<'_> {
 
     /// Copies a key to another one, and for a rename then deletes it.
     async fn transfer(&self, name: &str, words: &[Bytes]) -> Result<Reply, Fault> {
+        // A keyspace that keeps siblings does not serve these commands.
         self.require_agreement(name).await?;
 
         let from = &words[1];
@@ -228,6 +238,7 @@ impl Keyspace<'_> {
             // `PEXPIRETIME` says -1 for no expiry, and `RESTORE` takes 0 for that.
             [Reply::Bulk(payload), Reply::Integer(end_ms)] => (payload.clone(), *end_ms.max(&0)),
             _ => {
+                // The source is missing, so no write will check the caller's role.
                 self.authorize_write(to).await?;
                 return match name {
                     "copy" => Ok(Reply::Integer(0)),

@@ -6,6 +6,10 @@
 //! all had their values between the two passes. One key can be read between the passes without a
 //! condition. That is the key whose change has failed the last attempt, so one busy key fails no
 //! transaction.
+//!
+//! A *program* is the commands for one key, which run as one request. The *width* is how many of
+//! them are sent together; it adapts to the size of the replies. `by_size` runs a job whose work
+//! grows with its input so that it holds up no other client.
 
 use std::collections::BTreeMap;
 use std::convert::identity;
@@ -84,6 +88,7 @@ impl Keyspace<'_> {
 
     /// Runs the parts, and appends their answers.
     async fn read(&self, mut parts: &[Part], answers: &mut Vec<Answer>) -> Result<(), Fault> {
+        // Counts the replies so far against the memory budget.
         let mut gathered = Gathered::new(self.account);
         while !parts.is_empty() {
             let read = self.run_first(parts, None).await?;
@@ -111,6 +116,7 @@ impl Keyspace<'_> {
             .map(|(key, own)| (key, instead.unwrap_or(own)))
             .collect();
 
+        // The empty key and scripts are not sent in batches.
         let is_plain =
             |(key, program): &(&Bytes, &Program)| !key.is_empty() && !program.has_script();
         let mut answers = Vec::new();
@@ -129,7 +135,8 @@ impl Keyspace<'_> {
             answers = try_join_all(alone).await?;
         }
 
-        // A node that has all replicas itself answers reads without waiting.
+        // A node that has all replicas itself answers reads without waiting, so other tasks would
+        // not run before the last key.
         if answers.len() < parts.len() {
             tokio::task::yield_now().await;
         }
@@ -138,9 +145,12 @@ impl Keyspace<'_> {
 
     /// Returns the answers up to the first call that was refused, or had no room.
     async fn run_batch(&self, calls: &[(&Bytes, &Program)]) -> Result<Vec<Answer>, Fault> {
+        // All connections share one limit of overlapping requests. The first call does not count
+        // against it.
         let Ok(_permit) = self.front.overlapping.admit(calls.len() - 1) else {
             return Ok(Vec::new());
         };
+        // Fails if the keyspace cannot serve the selected Redis database.
         self.confirm().await?;
 
         let commands = calls.iter().flat_map(|(_, program)| &program.commands);

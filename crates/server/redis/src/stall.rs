@@ -32,7 +32,8 @@ const RETRANSMISSION_MAX: Duration = Duration::from_secs(120);
 /// Tells whether the requests that a connection has read may still begin to write.
 #[derive(Clone)]
 pub(crate) struct Arrival {
-    /// The time without a stall in which the requests have arrived.
+    /// The time without a stall in which the requests have arrived. It is *fresh* until the next
+    /// stall.
     period: Freshness,
     is_late: bool,
 }
@@ -116,9 +117,12 @@ impl Backlog {
         Ok(self.bytes >= BACKLOG_BYTES_MAX)
     }
 
-    /// Returns until when the backlog may still begin to arrive. A machine that stands still drops
-    /// packets, and TCP sends them again up to as long after the stall as that has lasted. After a
-    /// stall within `timeout`, they are no later than a command that the port retries.
+    /// Returns until when the backlog may still begin to arrive; `None` if it has begun, or is not
+    /// awaited. `earlier` is that time from the previous stall.
+    ///
+    /// A machine that stands still drops packets. TCP may send them again as long after the stall
+    /// as the stall has lasted. A stall of at most `timeout` needs no wait: its packets are no
+    /// later than a command that the port retries.
     pub(crate) fn awaited_until(
         &self,
         earlier: Option<Instant>,

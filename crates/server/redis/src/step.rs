@@ -20,7 +20,7 @@ pub(crate) struct Step {
     pub(crate) program: Program,
     pub(crate) is_write: bool,
     pub(crate) state: State,
-    /// Whether the store was told that this write will come.
+    /// Whether the store was told that this write will come, so that it can prepare the key.
     pub(crate) is_announced: bool,
     /// The number of names and arguments of its commands.
     words: usize,
@@ -64,8 +64,8 @@ impl Step {
         self.words += command.words().len();
         self.bytes += length(command.words());
         self.program.commands.push(command);
-        // The empty key is served by the front end itself, and a large step must not hold up a
-        // batch.
+        // The Redis port answers for the empty key itself, without the store. A large step would
+        // hold up the others of its batch.
         if self.key.is_empty() || self.words > LIGHT_ELEMENTS_MAX || self.bytes > BYTES_MAX {
             self.state = State::Alone;
         }
@@ -86,7 +86,8 @@ impl Step {
         };
     }
 
-    /// Takes the result of a validation. `is_next` tells whether all reads before it are done.
+    /// Takes the result of a validation. `is_next` tells whether all reads before it are done. If
+    /// not, a read whose key is unchanged is validated again later.
     pub(crate) fn record_validation(
         &mut self,
         result: Option<Result<Answer, Fault>>,

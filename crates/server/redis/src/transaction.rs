@@ -12,6 +12,11 @@
 //! A *program* is a list of commands on one key, which the store runs as one request. A *stamp*
 //! identifies the state of a key: `WATCH` keeps it, and the program of `EXEC` runs only if the key
 //! still has it.
+//!
+//! `ParsedCommand::Own` is a command that the Redis port runs itself, such as `SCAN`, and `Keys`
+//! one that runs as a program. `refuse_several` returns the error `CROSSSLOT`, and
+//! `require_agreement` fails in a keyspace that keeps siblings. Both report the refusal to the
+//! operators.
 
 use bytes::Bytes;
 use dynamokv_redis_core::{Answer, Command, Program, Reply, Stamp};
@@ -126,6 +131,8 @@ impl Transaction {
             return Err(Fault::new("ERR the transaction exceeds 65 MiB; split it"));
         }
 
+        // `resolve` turns `EVALSHA` into `EVAL`. `can_run` accepts a command that has at most one
+        // key, or can go key by key.
         match keyspace.resolve(parsed).await {
             Ok(ParsedCommand::Keys(command)) if !can_run(&command) => {
                 return Err(keyspace.refuse_several(command.spec().name).await);
@@ -154,10 +161,13 @@ impl Transaction {
         }
 
         let name = command.spec().name;
+        // Only some commands work with siblings.
         if !crdt::is_served(name) {
             Box::pin(keyspace.require_agreement(name)).await?;
         }
         if !self.has_only_steps {
+            // This fails if the keyspace keeps siblings, and lacks the setting `non-atomic`. If it
+            // has both, even one key is treated like several.
             self.has_only_steps = Box::pin(keyspace.has_only_steps()).await?;
             self.has_other_keys |= self.has_only_steps;
         }
@@ -200,6 +210,7 @@ impl Transaction {
         }
 
         if self.rules.is_none() {
+            // `look` runs a program without commands.
             self.rules = Some(keyspace.look(key).await?);
         }
         match self.is_snapshot() || self.may_go_by_steps() {
@@ -226,6 +237,7 @@ impl Transaction {
         let commands: Vec<_> = self.commands.iter().filter_map(with_keys).collect();
         if let Some(key) = self.key.as_ref().filter(|_| !self.has_other_keys) {
             let copy = || commands.iter().copied().cloned().collect();
+            // `by_size` keeps a long copy from holding up other clients.
             let commands = keyspace.by_size(commands.len(), copy).await?;
             let mut program = Program::new(commands, keyspace.protocol);
             program.watched = watched;
@@ -364,7 +376,9 @@ impl Client<'_> {
                 }
                 (None, Err(error)) => Err(error.into()),
             };
-            // An error of the store ends the steps: a later command may depend on this one.
+            // An error of the store ends the steps: a later command may depend on this one. But
+            // once an atomic program has written, its replies must reach the client, so the error
+            // becomes one of them.
             let reply = match reply {
                 Ok(reply) => check_length(out.len() + reply.len()).map(|()| reply),
                 Err(fault @ Fault::Store(_)) if !has_written => Err(fault),

@@ -141,12 +141,14 @@ fn choose<'a>(
     for step in steps {
         match &step.state {
             State::Alone => break,
+            // This step may still take effect, so the connection refuses the ones behind it.
             State::Done(Err(fault)) if fault.is_unknown() => break,
             State::Done(_) => continue,
             _ if step.is_write && !overlaps_writes => break,
             _ => {}
         }
 
+        // A step waits for an earlier one on its key, unless all of them only read.
         let mut must_wait = false;
         if overlaps_writes {
             let earlier = written.entry(step.key.clone()).and_modify(|is_written| {
@@ -172,11 +174,13 @@ async fn run(keyspace: &Keyspace<'_>, round: &mut [&mut Step]) {
     let is_waiting = |step: &Step| matches!(step.state, State::Waiting);
     let mut calls = Vec::with_capacity(round.len());
     for step in round.iter_mut().filter(|step| is_waiting(step)) {
+        // With this flag, the answer to a read has the stamp of its key.
         step.program.is_pipeline = true;
         calls.push(KeyProgram {
             key: &step.key,
             program: step.program.encode(),
             commands: step.program.commands.len(),
+            // A write gets an idempotency key, so that it can be retried.
             ticket: step.is_write.then(|| keyspace.front.slots.take()),
         });
     }

@@ -17,6 +17,9 @@
 //! node a learner, or raises the *floor*, which is the promise for all keys without a record. The
 //! exception is [`Acceptor::delete_damaged`], for records that no other owner could restore.
 //!
+//! A *register* is a linearizable key. It is *forgotten* when the record of its delete is removed.
+//! The *summary* of a partition is a digest and indexes of its registers, in memory.
+//!
 //! `planted::is` switches on a deliberate bug, and only in tests.
 
 mod copies;
@@ -125,6 +128,7 @@ impl Acceptor {
     /// The failure of the store, here and in all other functions.
     pub fn open(store: Arc<ObjectStore>) -> Result<Self> {
         let era = store.meta_get(ERA)?;
+        // Without a saved era a random one begins, in which no saved promotion is valid.
         let era = era.and_then(|era| era.as_ref().try_into().ok());
         Ok(Self {
             era: era
@@ -189,6 +193,7 @@ impl Acceptor {
     pub fn raise_generation(&self, id: PartitionId) -> Result<()> {
         self.locked(id, |partition| {
             let mut saved = partition.saved.clone();
+            // A newcomer may be recognized only by its generation 0, which ends here.
             if saved.is_newcomer(self.me()) {
                 saved.era = ERA_OF_NEWCOMER;
             }
@@ -226,6 +231,7 @@ impl Acceptor {
                 return Ok(false);
             }
 
+            // The floor 0 gives it the lowest rank among the unproven voters.
             self.make_voter(partition, Some(0))?;
             Ok(true)
         })
@@ -490,9 +496,12 @@ impl Acceptor {
         replaced: Option<Replaced>,
         slot: &Slot,
     ) -> Result<()> {
+        // A new record is refused if the memory is full.
         if replaced.is_none() {
             self.store.admit_register(key)?;
         }
+        // A *packed* register has *receipts*, the answers that are kept for retries. Earlier
+        // releases cannot read those, so the format of the store is raised first.
         if slot.register.is_packed() {
             self.store.begin_receipts()?;
         }
@@ -524,6 +533,7 @@ impl Acceptor {
         Ok(())
     }
 
+    /// Makes the node a voter in the present era. It is proven if `unproven_floor` is `None`.
     fn make_voter(&self, partition: &mut Partition, unproven_floor: Option<u64>) -> Result<()> {
         let mut saved = partition.saved.clone();
         saved.era = self.era.load(SeqCst);
@@ -537,6 +547,8 @@ impl Acceptor {
         })
     }
 
+    /// Makes the node a learner with this saved era, and deletes the registers of `span`. Writes
+    /// nothing if neither would change anything.
     fn demote_to(&self, era: u64, id: PartitionId, span: Option<RegisterSpan>) -> Result<()> {
         self.locked(id, |partition| {
             let saved = &partition.saved;

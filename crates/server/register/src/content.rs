@@ -11,7 +11,8 @@ use crate::Register;
 use crate::lease::Lease;
 use crate::receipts::Receipts;
 
-/// The [horizon](Register::horizon) that marks a register as packed.
+/// The value of the field `Register::horizon` that marks a register as packed. In other registers
+/// that field is a version or a ballot, which never gets this high.
 const PACKED: u64 = u64::MAX;
 /// The first byte of the field [`Packed::value`].
 const VALUE_TAG: u8 = 0x0a;
@@ -75,8 +76,8 @@ impl Content {
 }
 
 impl Register {
-    /// The bytes that readers get; `None` if the key does not exist. After a [`Round`](crate::Round),
-    /// the body has more than these.
+    /// The bytes that readers get; `None` if the key does not exist. Use this instead of `body`,
+    /// which in a packed register also has the lease and the receipts.
     pub fn value(&self) -> Option<Bytes> {
         // Each vote asks several times. A value is the first field, so the rest is not decoded.
         if self.is_packed()

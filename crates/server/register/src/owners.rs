@@ -64,7 +64,8 @@ impl Owners {
         self.is_quorum_of(votes, |_| true)
     }
 
-    /// Returns the votes as if all voters were proven, if only that makes them a quorum.
+    /// Returns the votes as if all voters were proven, if only that makes them a quorum. An
+    /// *unproven* voter has not caught up since its start, and has an `unproven_floor`.
     pub fn with_unproven(&self, votes: &[Vote]) -> Option<Vec<Vote>> {
         if votes
             .iter()
@@ -121,7 +122,8 @@ impl Owners {
     /// with more recent disks are at least half of each ring, and so intersect every majority.
     pub fn latest<'a>(&self, votes: &'a [Vote]) -> Option<&'a Slot> {
         // Find the highest rank that half of the owners reach. The rank orders owners by how recent
-        // their disks are known to be.
+        // their disks are known to be: learners have `None`, then come the voters that have not
+        // caught up since their start, and then the proven ones.
         let meet_every_majority = |rank: &u64| {
             let reaches = |voter_state: &VoterState| voter_state.rank() >= Some(*rank);
             self.deciding.iter().all(|ring| {

@@ -8,6 +8,9 @@
 //! The *window* is the time for which a caller may retry. A *settlement* is a retry that fetches
 //! the answer of a write, or else keeps the write from ever being applied.
 //!
+//! The proposer's clock is uncertain. `Now::bounds_ms` are the earliest and the latest that it may
+//! be, and `Now::confirmed_ms` is a time that has certainly come. Either may be unknown.
+//!
 //! Invariant: an attempt that is known to be a retry, or that a retry has overtaken, is never
 //! applied a second time. If its receipt may have been forgotten, its outcome is unknown.
 //! A write with a plain key may come again without saying so, and its receipt is never evicted
@@ -85,8 +88,9 @@ impl Receipts {
         }
     }
 
-    /// Returns whether receipts from before the first one would be forgotten by now: two windows
-    /// have passed since, or all slots are in use.
+    /// Returns whether the writes from before the first receipt need not be recognized any more.
+    /// Had they left receipts, those would be gone by now: two windows have passed, or all slots
+    /// are in use.
     pub(crate) fn has_outlasted_retries(&self, now: &Now) -> bool {
         let end_ms = self.forgotten_ms.saturating_add(now.kept_ms());
         Some(end_ms) < now.confirmed_ms || self.kept.len() >= SLOTS_MAX
@@ -177,7 +181,8 @@ impl Receipts {
         receipt.is_some_and(|receipt| !std::mem::replace(&mut receipt.is_repeated, true))
     }
 
-    /// Returns whether the receipt of a command could be kept for as long as it must.
+    /// Returns whether the receipt of a command could be kept for as long as it must. Only plain
+    /// idempotency keys are limited, since only their receipts cannot be evicted.
     pub(crate) fn has_room_for(&self, command: &Command, now: &Now) -> bool {
         command.number > 0
             || self.kept.len() < NAMED_RECEIPTS_MAX

@@ -65,7 +65,8 @@ impl Round {
     /// Number of commands that a round may apply.
     pub const COMMANDS_MAX: usize = 256;
 
-    /// Begins the round of `ballot`, and ends a ttl that is over.
+    /// Begins the round of `ballot`, and ends a ttl that is over. `watch` remembers since when this
+    /// process has known the *lease* of the value: its ttl on a monotonic clock.
     ///
     /// # Errors
     /// The register is not of this format.
@@ -75,12 +76,14 @@ impl Round {
         now: Now,
         watch: &mut Watch,
     ) -> Result<Self, DecodeError> {
+        // The stored body also has the receipts and the lease. A register without receipts starts
+        // with an empty list, which notes up to which time it knows nothing.
         let first_receipts = |old: &Register| Receipts::after(forgotten_before(old, &now));
         let mut content = Content::unpack(found.clone(), first_receipts)?;
         let register = &mut content.register;
 
-        // Forget the old receipts. `recent` recognizes the writes from before the first receipt, so
-        // it stays for as long as their receipts would.
+        // Forget the old receipts. `recent` lists the writes from before the register had receipts.
+        // It answers their retries, so it stays for as long as their receipts would have.
         content.receipts.age(&now);
         if content.receipts.has_outlasted_retries(&now) {
             // Only the entries that mark a restored value stay.

@@ -4,6 +4,10 @@
 //! The digest is the XOR of a hash of each key with its ballots, so a write updates it in constant
 //! time. Two indexes by time have the registers that expire, and those that are deleted. For each
 //! keyspace, the registers that have a value are counted and hashed in the same way.
+//!
+//! A *register* is a linearizable key, and `Listed` is its key, ballots and times without its
+//! value. The *floor* is the promise for all keys without a record. The *generation* of an owner
+//! rises when it may have lost data.
 
 use std::collections::BTreeMap;
 

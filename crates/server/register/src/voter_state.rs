@@ -18,10 +18,11 @@ pub struct VoterState {
     #[prost(uint32, tag = "1")]
     pub partition: u32,
     /// Whether this owner has everything that it ever promised or accepted. Otherwise it is a
-    /// learner.
+    /// *learner*, whose votes do not count until it has caught up with the other owners.
     #[prost(bool, tag = "2")]
     pub is_voter: bool,
-    /// The promise for all keys without a record: above the ballots of all forgotten registers.
+    /// The ballot that is promised for all keys without a record. It is above the ballots of all
+    /// deleted keys whose records were removed.
     #[prost(uint64, tag = "3")]
     pub floor: u64,
     /// For each node id, a number that grows whenever that node begins to catch up.

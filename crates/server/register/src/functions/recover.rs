@@ -20,7 +20,7 @@ pub struct Recover {
     /// The value, and whether a present one stays.
     #[prost(message, required, tag = "1")]
     pub restore: Restore,
-    /// Whether a key stays deleted if that is later than the value.
+    /// Whether a deleted key stays deleted if its version is above that of the old value.
     #[prost(bool, tag = "2")]
     pub keeps_deletes: bool,
     /// Whether a value that has an expiry stays.
@@ -32,7 +32,8 @@ pub struct Recover {
     #[doc(hidden)]
     #[prost(bool, tag = "4")]
     pub is_copy: bool,
-    /// Whether a key stays deleted if it has had a copy of this version.
+    /// Whether a deleted key stays deleted if this very version was copied into it before. A
+    /// restore that is continued then does not undo a client's delete.
     #[doc(hidden)]
     #[prost(bool, tag = "5")]
     pub is_continued: bool,
@@ -68,7 +69,8 @@ impl Recover {
             });
         }
 
-        // No expiry is the latest of all.
+        // Keep the later of the two expiries. If either value never expires, neither does the
+        // result.
         let mut lasting = self.restore.clone();
         let both = old.expires_ms.zip(found.expires_ms);
         lasting.old.expires_ms = both.map(|(old_ms, found_ms)| old_ms.max(found_ms));
@@ -110,6 +112,7 @@ impl Function for Recover {
             _ => self.recover(found),
         };
 
+        // `Copy` writes as `Restore` does, and also records the `Origin`.
         match effect {
             Effect::Restore(old, answer) => Effect::Copy(old, answer),
             other => other,
