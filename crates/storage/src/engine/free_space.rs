@@ -110,8 +110,9 @@ impl FreeSpaceGuard {
             free_bytes,
             free_space_bytes: free_bytes.saturating_sub(reserve_bytes),
             missing_bytes,
-            // A loan lets ordinary writes use the reserve; see `ObjectStore::lend_reserve`. Half of
-            // the reserve is for deletes, and the last loan may exceed its bound.
+            // A *loan* lets the copies of a membership change use the reserve; see
+            // `ObjectStore::lend_reserve`. It ends at 3/8 of the reserve: half is for deletes, and
+            // the last write under a loan may go beyond its bound.
             can_lend: missing_bytes < self.bytes_min / 8 * 3,
             doubled_bytes: self.compaction_bytes_max.saturating_sub(compaction_bytes),
         })
@@ -120,6 +121,7 @@ impl FreeSpaceGuard {
     /// Refuses a batch of `bytes` if free space is too low for its [`Claim`].
     pub(super) fn check(&self, batch: &Batch, bytes: usize) -> Result<()> {
         let claim = batch.claim();
+        // The store's own entries are small, and always accepted.
         if claim == Claim::Meta {
             return Ok(());
         }
@@ -141,7 +143,8 @@ impl FreeSpaceGuard {
             return Ok(());
         }
 
-        // The last write may reach into the reserve, so that the disk is then full for all sizes.
+        // Even an ordinary write may reach as far into the reserve as a tombstone. The disk is then
+        // full for all sizes, instead of refusing only large batches.
         match batch.claim().max(Claim::Tombstone) {
             Claim::Meta => Ok(()),
             claim => self.check_above(claim.leaves(self.bytes_min), (unwritten + bytes) as u64),

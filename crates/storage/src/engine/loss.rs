@@ -37,6 +37,7 @@ impl Loss {
     /// [`lost_synced_writes`](super::Engine::lost_synced_writes) and its losses.
     #[must_use]
     pub fn are_keys_unknown(lost_synced_writes: bool, losses: &[Self]) -> bool {
+        // An engine that reports lost writes without listing any loss knows none of their keys.
         losses.iter().any(|loss| loss.entry.is_none()) || lost_synced_writes && losses.is_empty()
     }
 }

@@ -305,6 +305,7 @@ impl Core {
     pub(super) fn complete_segment(&self) -> Result<()> {
         let mut head = self.head.lock();
         let number = head.segment.number;
+        // A flush changes the segment only if it has a record to write. The mark is that record.
         head.mark();
         head.is_full = true;
         drop(head);

@@ -46,8 +46,8 @@ const NOTE_BYTES: u64 = 64;
 impl Core {
     /// Runs one step of a compaction. Returns whether there was one to run.
     pub(super) fn compact(&self, under_way: &mut Option<Compaction>) -> Result<bool> {
-        // Compaction waits for the first write after a recorded loss. Its copies are writes too,
-        // and would keep later openings from reporting the loss.
+        // Each opening reports a loss of synced writes until a new write follows it in the log.
+        // Copies would count as such writes, so compaction waits for one of the program.
         if self.has_lost && self.counters.written.load(Ordering::Relaxed) == 0 {
             return Ok(false);
         }
@@ -118,7 +118,8 @@ impl Core {
         });
         let candidates: Vec<Candidate> = candidates.collect();
 
-        // A file that fails must not stop all later ones, whatever the format.
+        // A *condemned* segment has a damaged or missing file. If segments went only in order, one
+        // that cannot be emptied would hold up all later ones, so the order is given up.
         let fails = |segment: &Candidate| segment.is_condemned || segment.is_unreadable;
         // Each note is in the segment and in its index file.
         let retire_bytes = 2 * NOTES as u64 * (usage.manifest_bytes() + NOTE_BYTES);
@@ -159,6 +160,8 @@ impl Core {
                 Err(_) if planted::is("log-loss-forgotten") => {
                     return Some(Step::Delete { family, key });
                 }
+                // A put without bytes keeps the key known as lost, and names the segment of the
+                // loss.
                 Err(_) => Content::LostIn(entry.extent.lost_in().unwrap_or(walk.segment)),
             };
             Some(Step::Put { family, key, value })

@@ -111,6 +111,8 @@ impl LogEngine {
         let families: Vec<Family> = families.into_iter().collect();
         let read = Found::read(Arc::clone(&files), families.iter().cloned());
         let mut found = read.map_err(|error| failed(&path, &error))?;
+        // The replay has made a table for each family in the log. One that was not requested is an
+        // error, unless it is empty.
         if let Some(foreign) = found.replay.index.view.tables.keep(&families) {
             return Err(Error::ForeignFamily {
                 path: path.as_path().into(),
@@ -118,6 +120,7 @@ impl LogEngine {
             });
         }
 
+        // `keep` opens the file `SYNCED`, which says how far the log is synced, for later updates.
         let opened = synced::keep(files.as_ref())
             .and_then(|synced| Ok((synced, put_in_order(files.as_ref(), &mut found)?)));
         let (synced, head) = opened.map_err(|error| failed(&path, &error))?;
@@ -150,6 +153,8 @@ impl Core {
     ) -> Self {
         let disk = Arc::clone(&found.descriptors.files);
         let replay = found.replay;
+        // `recorded` is a loss that an earlier opening has found, and that no write has followed
+        // yet.
         let has_lost = replay.is_damaged() || replay.recorded != Recorded::Nothing;
         let mut holes = replay.holes;
         if let Recorded::Keys(segment) = replay.recorded {

@@ -96,6 +96,7 @@ impl LogStats {
         // Segments are retired early only if compaction cannot go on otherwise. Each retirement
         // writes a manifest, which could take more space than one segment frees.
         let is_needed = is_due && next.is_none_or(|segment| !self.fits(segment));
+        // In order, the oldest segments go as soon as they are empty, which needs no manifest.
         let is_first = self.is_in_order && self.retirable().next().is_some();
         let factor = if is_needed { 1 } else { RETIRE_FACTOR };
         if is_condemned || is_first || freed > factor * self.retire_bytes {
@@ -146,8 +147,10 @@ impl LogStats {
         oldest.filter(|_| best.is_some() || (is_due && has_empty))
     }
 
+    /// Returns `n` such that a segment is worth emptying only if that frees more than 1/n of it.
     fn gain_min(&self) -> u64 {
         let stays_full = self.free_bytes.saturating_add(self.garbage_bytes()) < self.reserve_bytes;
+        // Deletes may use half of the reserve.
         let takes_deletes = self.free_bytes > Claim::Tombstone.leaves(self.reserve_bytes);
         match stays_full && takes_deletes {
             true => GAIN_MIN_WHEN_FULL,

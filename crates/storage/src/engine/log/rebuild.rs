@@ -20,6 +20,9 @@ impl Core {
     /// Records durably what the opening found to be lost: these values, and unknown keys if the log
     /// `has_holes`. Later openings report it too, until there is a new write.
     ///
+    /// Each key of `values` has the place of its lost value in the log, and that of the last
+    /// readable one before it, if there is one.
+    ///
     /// No store opens with a damaged entry of [`Family::META`]. So that one goes back to its older
     /// value, which counts as a loss of unknown keys.
     pub(super) fn record_losses(
@@ -67,8 +70,9 @@ impl Core {
         let has_format_8 = head.has_format_8;
         drop(head);
         if has_format_8 {
-            // A manifest names dead puts by their numbers, and those after a hole have changed. So
-            // a new one is written, which `retire` does.
+            // This format of the files has *manifests*, which list the overwritten and deleted puts
+            // by their numbers. The numbers after a hole have changed, so a new manifest is needed.
+            // `retire`, which deletes empty segments, writes one.
             self.retire(&self.stats(u64::MAX))?;
         }
         self.sync()?;

@@ -184,6 +184,7 @@ impl Found {
         };
         let segment = Segment::new(&self.descriptors, number, None, length.unwrap_or(0));
         if length.is_none() {
+            // Compaction must empty a *condemned* segment, even if that frees nothing.
             segment.condemn("it is missing");
         }
         self.replay.index.add(segment);
@@ -226,6 +227,7 @@ fn cut(open: &mut Vec<Scan>, oldest: u32, synced: Position) -> bool {
         if scan.number < oldest {
             continue;
         }
+        // A segment with a successor must end with `Step::End`. If it does not, that is damage.
         if nth < last {
             scan.expect_complete();
         }

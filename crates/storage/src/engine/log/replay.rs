@@ -102,6 +102,7 @@ impl Source {
 /// The index of the segments so far.
 pub(super) struct Replay {
     pub(super) index: Index,
+    /// Whether the log has moved to the newer format of the files, which has manifests.
     pub(super) has_format_8: bool,
     /// Losses of unknown keys that were not recorded before.
     pub(super) holes: Vec<Loss>,
@@ -169,6 +170,7 @@ impl Replay {
 
             // A recorded loss is reported until an ordinary write follows it.
             self.recorded = match step {
+                // A segment that a manifest lists is older than the part that is replayed in full.
                 _ if dead.is_some() => Recorded::Nothing,
                 Step::Loss => Recorded::Keys(source.number()),
                 Step::Put { value, .. } if value.lost_in().is_some() => {

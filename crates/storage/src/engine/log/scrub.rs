@@ -51,6 +51,8 @@ impl Core {
             Some((position, walk)) if position == from && walk.segment == number => walk,
             _ => {
                 self.check_name(segment);
+                // `walk` may write an index file again, which needs the lock of the background
+                // work.
                 let _upkeep = self.upkeep.lock();
                 let mut walk = self.walk(segment)?;
                 let first = if number == at.segment { at.offset } else { 0 };
@@ -69,6 +71,7 @@ impl Core {
                 scrub.walk = Some((next, walk));
                 Some(next)
             }
+            // The start of the next segment: a position has the segment in its upper 32 bits.
             None => (number < scrub.last).then(|| u64::from(number + 1) << 32),
         };
 

@@ -66,6 +66,7 @@ impl Core {
         let entries = match steps {
             Some(steps) => self.entries_among(number, &steps.into()),
             None => {
+                // Compaction must empty this segment, since the next opening could not read it.
                 segment.condemn("its records and its index file are damaged");
                 self.entries_in_memory(number)?
             }
@@ -190,6 +191,8 @@ impl Core {
             match &value {
                 Ok(_) if was_unreadable => self.index.write().clear_damage(entry.extent),
                 Ok(_) => {}
+                // `damaged` notes the loss. Any other error, such as a lack of file descriptors,
+                // ends the read.
                 Err(fault) => match self.damaged(&entry.family, &entry.key, entry.extent, fault) {
                     crate::Error::Corrupted { .. } => {}
                     other => return Err(other),

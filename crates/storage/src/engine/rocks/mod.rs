@@ -271,8 +271,8 @@ impl RocksEngine {
         }
     }
 
-    /// Demands a new opening if RocksDB has had space for long, and has not resumed. It does not
-    /// always recover from a full disk, and never from an exceeded quota.
+    /// Demands a new opening if the disk has had space again for long, and RocksDB still refuses
+    /// writes. It does not always recover from a full disk, and never from an exceeded quota.
     fn check_resumed(&self, error: &Error) {
         if self.resume.is_overdue(&self.free_space) {
             let engine = self.name();
@@ -292,6 +292,7 @@ impl RocksEngine {
 
     /// Returns whether RocksDB can be expected to take the puts of a batch later.
     fn may_defer(&self, batch: &Batch) -> bool {
+        // A database that is open for reading has no `mark`.
         self.mark.is_some()
             && batch.ops().all(|op| self.families.contains(op.family()))
             && !self.disk_was_full.load(Ordering::Acquire)
@@ -398,12 +399,14 @@ impl Engine for RocksEngine {
             true => self.pending.add(batch, bytes),
             false => Some(batch),
         };
+        // The batch cannot wait. The waiting puts go first, so that the order is kept.
         if let Some(batch) = direct {
             self.write_pending()?;
             self.write_ops(batch.as_slice(), bytes)?;
         }
 
         if let Some(reclaimer) = &self.reclaimer {
+            // On a full disk, the reclaimer compacts once enough was written or deleted.
             reclaimer.note(claim, bytes);
         }
         Ok(())
@@ -496,7 +499,8 @@ impl Engine for RocksEngine {
         if !matches!(failure, Error::Corrupted { .. }) {
             return Some(failure);
         }
-        // A rebuild writes all of it again.
+        // Damage is mended by a rebuild, which copies all tables. If the disk has no space for
+        // that, the lack of space is reported instead.
         let bytes = statistics::read(self).map_or(0, |now| now.table_bytes);
         Some(self.free_space.check_for(bytes).err().unwrap_or(failure))
     }

@@ -22,7 +22,8 @@ use crate::{Result, waiting};
 const PUTS_MAX: usize = 256;
 const BYTES_MAX: usize = 256 << 10;
 
-/// The families whose puts may wait: a new key has an index entry in the second one.
+/// The families whose puts may wait. `TOMBSTONES` also holds the index of keys, so the put of a new
+/// key writes to both.
 const FAMILIES: [Family; 2] = [Family::OBJECTS, Family::TOMBSTONES];
 
 /// The last put of each key.

@@ -1,7 +1,8 @@
 //! Iterates over a range of a RocksDB snapshot, and continues after damaged blocks.
 //!
 //! A *place* is the first 16 bytes of a key as a number, so that distances between keys can be
-//! doubled and halved.
+//! doubled and halved. `engine.steps.run` tells the program that the thread may block, if earlier
+//! steps were slow.
 
 use bytes::Bytes;
 use rocksdb::{ColumnFamily, DB, DBRawIteratorWithThreadMode, ReadOptions};
@@ -99,7 +100,8 @@ fn cursor<'a>(
 }
 
 /// Returns whether scans of a family fill the block cache. Those of records do not, so that a scrub
-/// does not evict data that is in use. Listings seek the same few blocks of the index again and again.
+/// does not evict data that is in use. `TOMBSTONES` also holds the index of keys, of which listings
+/// read the same few blocks again and again.
 pub(super) fn fills_cache(family: &Family) -> bool {
     *family == Family::TOMBSTONES
 }

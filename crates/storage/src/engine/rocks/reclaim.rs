@@ -83,7 +83,8 @@ impl Reclaimer {
         })
     }
 
-    /// Notes a batch that was written.
+    /// Notes a batch that was written. Its `claim`, the priority on a full disk, tells whether it
+    /// deletes data.
     pub(super) fn note(&self, claim: Claim, bytes: usize) {
         let bytes = match claim {
             Claim::Meta => return,
@@ -122,6 +123,7 @@ impl Work {
         let guard = &self.free_space;
         guard.compaction_bytes.store(needed, Ordering::Relaxed);
         // A flush that finds no free space would stop all writes, also the deletes.
+        // So the write buffers must fit, with an eighth of the disk's reserve to spare.
         if self.written.load(Ordering::Relaxed) >= WORTH_BYTES
             && guard.check_disk().is_err()
             && guard.free_bytes() > buffers.saturating_add(guard.bytes_min / 8)

@@ -45,6 +45,7 @@ impl Snapshot for RocksSnapshot<'_> {
             return Ok(found);
         }
 
+        // `gets.run` tells the program that the thread may block, if earlier reads were slow.
         let found = self.engine.gets.run(|| get(ReadOptions::default()));
         read::from_disk(self.engine, found)
     }

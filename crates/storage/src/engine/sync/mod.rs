@@ -412,7 +412,8 @@ impl Shared {
             self.sync_failures.fetch_add(1, Ordering::AcqRel);
         }
 
-        // A refusal says again that the disk is full, and what to do.
+        // Keep only the bare reason, since the errors that are made from it say themselves that the
+        // disk is full.
         let reason = match error {
             Error::DiskFull { reason, .. } => Arc::clone(reason),
             other => other.to_string().into(),
