@@ -246,12 +246,14 @@ impl<A: Ord + Clone> CausalContext<A> {
         if !(advanced || grown) {
             return false;
         }
+        // The gaps of either side that now directly follow a tip move into the vector.
         self.vector.follow(sorted::merged(&self.gaps, &other.gaps));
         self.drop_covered();
         // Dots that went into the vector do not count as new.
         let known = self.gaps.len();
         let missing = self.missing_gaps(other);
         if let Some(filler) = other.gaps.first().filter(|_| missing > 0) {
+            // Make room at the end, and merge the other gaps in from there.
             self.gaps.grow(missing, filler.clone());
             let beyond = other
                 .gaps
@@ -311,6 +313,7 @@ impl<A: Actor> CausalContext<A> {
         let is_marked = format.take_marked(input)?;
         let vector = VersionVector::decode_body(input)?;
         let count = wire::take_count(input)?;
+        // The count is not trusted with more memory than the input could fill.
         let mut gaps = InlineVec::with_capacity(wire::justified(count, input));
         for _ in 0..count {
             gaps.push(Dot::decode_after(gaps.last(), input)?);

@@ -249,7 +249,7 @@ impl<V, A: Ord + Clone> Siblings<V, A> {
         // Send the whole state if this part would not bring its context up to date.
         let mut reached = replica.context.clone();
         reached.merge(&context);
-        // Marks do not travel without a dot.
+        // An empty context cannot carry marks, so the whole state goes then too.
         if reached == self.context && !(context.is_empty() && self.context.is_marked()) {
             let context = context.with_marks_of(&self.context);
             Self { context, values }

@@ -333,6 +333,7 @@ impl<A: Actor> VersionVector<A> {
     pub(crate) fn decode_body(input: &mut &[u8]) -> Result<Self, Error> {
         let count = wire::take_count(input)?;
         let mut vector = Self {
+            // The count is not trusted with more memory than the input could fill.
             entries: InlineVec::with_capacity(wire::justified(count, input)),
         };
         let mut previous = None;

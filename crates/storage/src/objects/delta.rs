@@ -102,8 +102,8 @@ impl Eq for Delta {}
 
 /// Returns whether `joined`, a join of `part` and others, equals `part`. O(entries).
 pub(crate) fn is_all_of(part: &State, joined: &State) -> bool {
-    // Equal contexts are not enough: a join that would remove all values keeps one, which need not
-    // be that of `part`.
+    // Equal contexts are not enough. If a join would remove all values, it keeps the latest one
+    // instead, which need not be that of `part`.
     let first = |state: &State| state.values().next().map(|(dot, _)| *dot);
     part.len() == joined.len() && part.has_same_context(joined) && first(part) == first(joined)
 }

@@ -38,6 +38,7 @@ pub fn hide_expired(state: State, now_ms: u64) -> State {
         return state;
     }
     state.map(|_, value| match value.is_expired(now_ms) {
+        // If the value has replaced additions to a counter, its tombstone keeps them removed.
         true => crdt::tombstone_of(value),
         false => value,
     })

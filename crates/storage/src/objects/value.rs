@@ -90,7 +90,8 @@ pub fn visible_values(state: &State) -> Vec<&Value> {
 pub fn keep_last_write(state: State) -> State {
     let has_cut = state.context().cut().is_some();
     let counts = |(_, value): &(_, &Value)| has_cut || !value.is_tombstone();
-    // Renewals of one value and the tombstone of its expiry have the same time.
+    // A value, the renewals of its TTL and the tombstone of its expiry all have the same time. Of
+    // these, the value that lasts longest wins.
     let last = state.values().filter(counts).max_by_key(|(dot, value)| {
         let lasts = value
             .body

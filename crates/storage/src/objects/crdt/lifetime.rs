@@ -15,6 +15,9 @@
 //! `stamp`. The *sweep* removes the hidden elements in the background. The *grace time* is how long
 //! a tombstone is kept. Formats 10 and 11 are versions of the store's data format.
 //!
+//! A *life* of a key lasts from its *start*, the last expiry, to its *end*, the next one. To
+//! *extend* it is to set a later end. A delete of a string is stored as a start 1 ms after it.
+//!
 //! Invariant: the lifetime of a string that has ended changes nothing in the next life of its key.
 //! Its tombstone has no grace time, so an old copy may return as a sibling of any later lifetime.
 //!
@@ -36,8 +39,9 @@ pub const LIFETIME_SORT: &[u8] = b"\xffcrdt\x01!";
 /// The beginning of the content type of each of its siblings.
 const LIFETIME: &str = "crdt/lifetime;";
 
-/// Hidden elements of a key that has a new end are due this much earlier. That cancels the usual
-/// wait before a sweep, or a key that expires every few seconds would never be swept.
+/// If a key has hidden elements and a new end, their sweep is due this long before its start. That
+/// cancels the usual wait before a sweep, or a key that expires every few seconds would never be
+/// swept.
 const LEFTOVERS_EARLY_MS: u64 = 60_000;
 
 /// Returns whether the key is that of a lifetime.
@@ -98,14 +102,16 @@ pub struct Lifetime {
     /// The time of the last string that a delete has seen; 0 if there is none. It hides the saves
     /// whose origin is not later.
     pub deleted_ms: u64,
-    /// Whether a delete has removed the end, which the additions that it has not seen keep.
+    /// Whether a delete has removed the end. Additions to the counter that the delete has not seen
+    /// survive it, and still expire at the end that they have recorded.
     pub follows_delete: bool,
     /// Whether the key has only strings that end, so that its tombstones need no grace time.
     pub is_brief: bool,
     /// When a writer that knew of no end first gave the key one; 0 if that is not recorded. A
     /// lifetime that had ended by then is not extended by this one.
     pub since_ms: u64,
-    /// The time that the own ends of strings are compared with; 0 if none has ended. Not stored.
+    /// The time of the read, if the counter has a string that this lifetime does not know, and
+    /// whose own end has passed; otherwise 0. `with_counter` sets it. Not stored.
     pub(super) as_of_ms: u64,
 }
 
@@ -135,7 +141,8 @@ impl Lifetime {
         } = last.unwrap_or_default();
         let remains = dated().filter_map(|(it, written)| it.overridden(written, string_ms));
 
-        // An extension takes back an expiry, but not the delete of the last string.
+        // An extension takes back an expiry, but not the delete of the last string. So collect the
+        // starts that stand for deletes.
         let deletes = dated().map(|(it, _)| it.start_ms);
         let deletes =
             deletes.filter(|start_ms| string_ms > 0 && start_ms.checked_sub(1) == Some(string_ms));
@@ -262,7 +269,8 @@ impl Lifetime {
     fn longest<I: Iterator<Item = Self>>(all: impl Fn() -> I, least_start_ms: u64) -> Self {
         let last_start_ms = all().map(|it| it.start_ms).max().unwrap_or(0);
 
-        // An extension beyond the last start shows that the key had not expired then.
+        // A sibling whose end lies beyond the last start is an extension that the writer of that
+        // start has missed. The key had not expired then, so the earlier start holds.
         let is_current =
             |it: &Self| it.start_ms == last_start_ms || it.end > End::At(last_start_ms);
         let current = || all().filter(is_current);

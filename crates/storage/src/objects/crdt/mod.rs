@@ -139,8 +139,9 @@ fn last(state: &State, form: Form) -> Option<&Bytes> {
     value.body.as_ref()
 }
 
-/// Returns the context of a write, with the siblings of its coordinator's `record` that it replaces
-/// beyond those that it has read. No caller merges an element, so these must not pile up.
+/// Returns the context of a write: what it has `read`, and those siblings of its coordinator's
+/// `record` that it replaces unread. No client merges the siblings of an element, so they would
+/// pile up otherwise.
 pub(crate) fn widen(
     record: &State,
     write: &Value,
@@ -164,7 +165,8 @@ pub(crate) fn widen(
                 && Form::of(sibling) == Form::of(write);
         }
 
-        // A later sibling may belong to the next lifetime of the key.
+        // With `place_of`, the write counts as made at that earlier time. A sibling after it may
+        // belong to the next lifetime of the key, and so stays.
         if order
             .place_of
             .is_some_and(|time| time.millis() < sibling.time.millis())
@@ -186,7 +188,8 @@ pub(crate) fn widen(
     context
 }
 
-/// Returns whether two siblings have the same form, origin and removed totals.
+/// Returns whether two siblings have the same form, origin and removed totals. Only a string of
+/// `SET ... XX` has an *origin*: the time of the plain string from which it descends.
 fn are_alike(one: &Value, other: &Value) -> bool {
     let [one, other] = [one, other].map(|sibling| {
         let removed = sibling.content_type.as_deref().and_then(removed_in);
@@ -197,8 +200,9 @@ fn are_alike(one: &Value, other: &Value) -> bool {
 
 /// What the actor of this node has added to a record, before that changes.
 ///
-/// A [part](crate::Part) of a state, or a mark, can take a sibling away before its successor arrives.
-/// The actor would then count on from lower totals, and the merge by maximum would drop additions.
+/// A sibling can be taken away before its successor arrives: by a [part](crate::Part) of a state,
+/// or by a *mark*, with which a write replaces values that it has not seen. The actor would then
+/// count on from lower totals, and the merge by maximum would drop additions.
 pub(crate) struct OwnTotals {
     actor: ActorId,
     progress: u128,

@@ -31,7 +31,8 @@ const ORIGIN: &str = "origin=";
 const END: &str = "end=";
 const FROM: &str = "from=";
 
-/// Greatest number of earlier lifetimes whose totals stay apart until the sweep.
+/// Greatest number of earlier lifetimes whose totals stay apart until the *sweep*, which removes
+/// hidden siblings in the background.
 const EARLIER_LIVES_MAX: usize = 7;
 
 /// The parameters of a string or an addition.
@@ -88,8 +89,8 @@ impl Stamp {
         replacing(own.as_deref(), replaced)
     }
 
-    /// Returns the content type of an addition with this stamp. It names the totals of the siblings
-    /// that its read has `seen`, so that it takes no end from those.
+    /// Returns the content type of an addition with this stamp. It also names the totals of the
+    /// siblings that its read has `seen`, so that `of_totals` passes on only the end of others.
     ///
     /// # Errors
     /// As for [`replacing`].
@@ -174,10 +175,12 @@ impl Lifetime {
     /// Completes the lifetime that holds at a time by the stamps of the key's counter.
     #[must_use]
     pub fn with_counter(mut self, counter: &State, now_ms: u64) -> Self {
+        // With `as_of_ms`, `hides` also hides the strings whose own end has passed.
         if siblings(counter).any(|sibling| self.has_outlived(sibling, now_ms)) {
             self.as_of_ms = now_ms;
         }
 
+        // A string that is later than the lifetime knows brings its own end.
         if let Some(string) = self.ending_string(counter)
             && string.time.millis() > self.string_ms
         {
@@ -187,6 +190,7 @@ impl Lifetime {
                 .ending(end);
         }
 
+        // After a delete, the additions that it has not seen give the key their end.
         if !self.follows_delete || planted::is("survivor-endless") {
             return self;
         }
@@ -221,8 +225,10 @@ impl Lifetime {
     }
 }
 
-/// Returns when a sibling of an element is hidden unless a lifetime says otherwise, or when a
-/// sibling of a lifetime has nothing left to hide. Its tombstone needs no grace time after that.
+/// Returns the time after which the tombstone of a sibling needs no grace time, if there is one.
+///
+/// For a string that is its own end, at which it is hidden unless a lifetime says otherwise. For a
+/// *brief* lifetime, whose key has only strings that end, it is when nothing is left to hide.
 pub(crate) fn ends_by_ms(sibling: &Value) -> Option<u64> {
     if let Some(lifetime) = Lifetime::decode(sibling) {
         let end_ms = lifetime.expires_ms().unwrap_or(sibling.time.millis());

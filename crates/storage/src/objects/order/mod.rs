@@ -62,6 +62,8 @@ impl WriteOrder {
         has_marks: bool,
     ) -> Placed<'a> {
         let mut seen = Cow::Borrowed(client);
+        // Earlier releases cannot read marks, so the write gets none unless the store has begun to
+        // write them, or this write needs one.
         if !(has_marks || self.last_writer || client.is_marked()) {
             let mark = None;
             return Placed { value, seen, mark };
@@ -88,8 +90,9 @@ impl WriteOrder {
             mark.attempt.iter_mut().for_each(|own| own.is_retry = true);
         } else if self.last_writer && self.place_of.is_none() {
             seen.to_mut().merge(record.context());
-            // A retried request may have taken effect earlier, and been replaced since. So it
-            // only hides the values that its coordinator does not have.
+            // A retried request may have taken effect earlier, and been replaced since. So it must
+            // not remove values that its coordinator does not have. The cut 0 removes none of them,
+            // but still lets readers take only the last write.
             let is_retry = self.attempt.is_some_and(|attempt| attempt.is_retry);
             let cuts = !is_retry && !planted::is("cut-left-out");
             mark.cut = Some(if cuts { value.time } else { HybridTime(0) });

@@ -38,6 +38,7 @@ impl ObjectStore {
         state: &State,
     ) -> Result<()> {
         let after = Indexed::of(key, state);
+        // The tombstone of a key without a record counts as an index entry, not as a new key.
         if before == 0 && !after.is_deleted {
             self.memory.admit(Growth::NewKey, engine_key.len())
         } else if before < entries(after) {

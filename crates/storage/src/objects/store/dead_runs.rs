@@ -317,7 +317,8 @@ impl Runs {
         };
         self.remove(&run.start);
 
-        // Where the records lie is unknown. Either half may have most, so it stays worth saving.
+        // Where the records lie is unknown. Their number is halved only if the key is inside the
+        // run, and both halves then stay long enough to be saved.
         let is_inside = run.start < *engine_key && after(engine_key) < run.end;
         let records = match is_inside && run.records >= 2 * RECORDS_MIN {
             true => run.records / 2,

@@ -5,6 +5,9 @@
 //! elements are equal, and a difference moves no other cut. The *sum* of a span is its count and
 //! its hash. It is kept until a record in the span is written or deleted, or a value in it expires.
 //!
+//! An *element* is a member of a set or a field of a map, and is stored as one item. It is *live*
+//! unless it is deleted or expired. An *engine key* is the key of its record in the engine.
+//!
 //! Invariant: once a write has returned, no sum that lacks it is kept, or will be.
 //!
 //! `planted::is` switches on a deliberate bug, and only in tests.
@@ -40,7 +43,7 @@ const SPAN_BYTES: usize = 200;
 pub struct ElementSum {
     /// Greater than all sort keys of the span. For the last span, that of the range.
     pub to: Bytes,
-    /// The number of elements that exist, unless a lifetime hides some.
+    /// The number of elements that exist. The expiry of the whole key may still hide some of them.
     pub count: u64,
     /// The XOR of the hashes of the states that have a value.
     pub hash: u128,

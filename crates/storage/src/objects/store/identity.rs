@@ -21,15 +21,16 @@ const FIRST_FORMAT: u64 = 1;
 pub(super) const EXPIRY_FORMAT: u64 = 2;
 /// Format of a store that may have items.
 pub(super) const ITEMS_FORMAT: u64 = 3;
-/// Format of a store that may have registers.
+/// Format of a store that may have *registers*, the linearizable keys.
 pub(super) const REGISTERS_FORMAT: u64 = 4;
-/// Format of a store that may have later incarnations of keyspaces.
+/// Format of a store that may have keyspaces which were emptied, and so continue under a numbered
+/// name. Those *incarnations* are unrelated to that of the store.
 const KEYSPACE_INCARNATIONS_FORMAT: u64 = 5;
-/// Format of a store whose contexts may have marks.
+/// Format of a store whose contexts may have *marks*: metadata for last-writer-wins and retries.
 pub(super) const MARKS_FORMAT: u64 = 6;
-/// Format of a store whose registers may have receipts.
+/// Format of a store whose registers may have *receipts*, the answers that are kept for retries.
 pub(super) const RECEIPTS_FORMAT: u64 = 7;
-/// Format of a store whose registers may be spliced.
+/// Format of a store whose registers may be *spliced*: stored as changes to an earlier version.
 pub(super) const SPLICES_FORMAT: u64 = 11;
 /// The newest format that this release can read.
 const NEWEST_FORMAT: u64 = 11;
@@ -89,8 +90,8 @@ impl Format {
             meta::stage_number(&mut batch, FORMAT_ENTRY, needed);
             sync.write(batch)?;
             self.current.store(needed, Ordering::Release);
-            // The releases that need the old format of the engine's files now refuse the store
-            // anyway.
+            // The engine's files have a format of their own, which `hold_format` keeps old for
+            // earlier releases. Those now refuse the store anyway.
             if needed >= KEYSPACE_INCARNATIONS_FORMAT {
                 sync.engine().hold_format(false);
             }

@@ -21,8 +21,8 @@ use crate::objects::expiry::next_expiry;
 use crate::objects::key::ObjectKey;
 use crate::objects::value::State;
 
-/// Added to the time of a lifetime, so that these entries sort behind all others. Their sweep may
-/// wait for another node, and must not delay the others.
+/// Added to the time of a lifetime, so that these entries sort behind all others. The removal of an
+/// expired counter, set or map may wait for another node, and must not delay the others.
 pub(super) const LIFETIMES: u64 = 1 << 63;
 
 /// What the index has of one object.

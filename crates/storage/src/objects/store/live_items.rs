@@ -42,6 +42,8 @@ impl ObjectStore {
         mut look: impl FnMut(ScannedRecord) -> ControlFlow<()>,
     ) -> Result<u64> {
         let token = of.token();
+        // The watch collects the items that are written from now on. The snapshot may lack them, so
+        // they are cut out of the runs that this walk finds.
         let watch = self.dead_runs.with(token, Runs::watch);
         let snapshot = self.snapshot();
         let (mut start, mut end) = range.engine_keys(of);
@@ -91,8 +93,8 @@ impl ObjectStore {
         Ok(damaged)
     }
 
-    /// Updates the runs and the sums after the record of an item was written. The key must still be
-    /// locked.
+    /// Updates the runs after the record of an item was written, and forgets the cached *sum*
+    /// (count and hash) of the items around it. The key must still be locked.
     pub(super) fn note_item(&self, item: &ObjectKey, engine_key: &Bytes, is_deleted: bool) {
         if !is_deleted {
             if !planted::is("dead-run-kept") {
@@ -123,6 +125,7 @@ impl ObjectStore {
         let end = run.end.clone();
         let length = self.dead_runs.with(token, |runs| {
             let before = std::mem::take(&mut runs.streak);
+            // The streak goes on if this item directly follows the last deleted one.
             let length = if before.end == run.start {
                 before.length
             } else {

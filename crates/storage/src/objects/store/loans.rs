@@ -53,6 +53,7 @@ impl ObjectStore {
             && !planted::is("reserve-not-lent");
 
         if is_lent {
+            // The write may use as much of the reserve as a delete.
             claim.max(Claim::Tombstone)
         } else {
             claim

@@ -66,8 +66,10 @@ impl ObjectStore {
         let mut batch = Batch::new();
         batch.delete(&Family::TOMBSTONES, engine_key.clone());
         batch.delete(&Family::OBJECTS, engine_key);
+        // Its entry in the key index goes too, unless other items of its key remain.
         self.stage_dropped_key(&mut batch, key, key)?;
         self.write(batch)?;
+        // The cached counts and hashes of its items, and of the keys of its keyspace, are outdated.
         self.element_sums.forget_token(key.token());
         key.with_encoded(|engine_key| self.key_index.note_change(engine_key));
         Ok(true)

@@ -141,7 +141,9 @@ pub struct ObjectStore {
     sync: GroupCommit,
     stripes: Stripes,
     cache: RecordCache,
+    /// The ranges of deleted or expired items, which reads skip.
     dead_runs: DeadRuns,
+    /// Cached counts and hashes of the elements of sets and maps.
     element_sums: ElementSums,
     key_index: KeyIndex,
     tombstone_count: TombstoneCount,
@@ -164,8 +166,10 @@ pub struct ObjectStore {
     drops_in_doubt: AtomicBool,
     /// Changes only while every stripe is locked.
     closed: AtomicBool,
+    /// The keys whose damaged record a write has replaced, and that may lack other writes.
     replaced_damage: ReplacedDamage,
     memory: OptionalGate,
+    /// The token ranges whose copies may use the reserve of a full disk.
     loans: loans::Loans,
     meters: Meters,
 }
@@ -397,8 +401,9 @@ impl ObjectStore {
         meta::read_all(self.engine().as_ref(), Owner::User, prefix)
     }
 
-    /// Lets all further writes have [marks](dynamokv_vclock::Mark), also after a restart. Earlier
-    /// releases then refuse the store and its deltas. The first state with marks has the same effect.
+    /// Lets all further writes have [marks](dynamokv_vclock::Mark), the metadata for
+    /// last-writer-wins and retries, also after a restart. Earlier releases then refuse the store
+    /// and its deltas. The first state with marks has the same effect.
     ///
     /// # Errors
     /// As those of [`write`](Self::write).
@@ -576,6 +581,7 @@ impl ObjectStore {
 
     /// Tells the observer about a visible change. The key must still be locked.
     fn notify_observer(&self, change: Change) {
+        // A record was deleted, so the cached counts and hashes of its token are outdated.
         if change.new.is_none() {
             self.element_sums.forget_token(change.token);
         }

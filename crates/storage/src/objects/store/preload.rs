@@ -105,6 +105,7 @@ impl ObjectStore {
             return Ok(record.or(Err(Unread::Failed))?.map(Cached::of_register));
         }
 
+        // Without a cache the read only warms the engine's own caches, and the result is unused.
         let Some(record) = get(engine_key)?.filter(|_| self.cache.is_on()) else {
             return Ok(None);
         };

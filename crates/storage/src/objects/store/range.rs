@@ -79,6 +79,7 @@ impl ObjectStore {
         hints(&mut batch);
         self.cache.clear();
         let seq = self.drop_records(batch)?;
+        // It is unknown how many tombstones the range had, so all are counted again.
         self.tombstone_count.restart();
         if let Some(observer) = &self.observer {
             observer.cleared(range);
@@ -207,6 +208,7 @@ impl ObjectStore {
     /// Writes a batch that deletes records. Every stripe must be locked. A failed deletion may yet
     /// take effect after a restart, which `drops_in_doubt` notes.
     fn drop_records(&self, batch: Batch) -> Result<WriteSeq> {
+        // A full disk refuses the batch here, where it is certain that nothing was written.
         self.sync.admit(&batch)?;
         self.sync
             .write(batch)

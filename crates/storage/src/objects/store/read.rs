@@ -144,6 +144,7 @@ impl ObjectStore {
     }
 
     fn damaged(&self, key: &ObjectKey, reason: Damage) -> Stored {
+        // The cache must no longer confirm the hash of a record that cannot be read.
         key.with_encoded(|engine_key| self.cache.remove_fingerprint(engine_key));
         self.meters.count_damaged();
         tracing::warn!(%key, %reason, "damaged record");

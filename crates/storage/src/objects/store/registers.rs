@@ -140,8 +140,9 @@ impl ObjectStore {
         Ok(())
     }
 
-    /// Makes releases that know no receipts of registers refuse the store. Must precede the first
-    /// record with any. It implies [`begin_marks`](Self::begin_marks).
+    /// Prepares for *receipts*, the answers that a register keeps for retries: releases without
+    /// them then refuse the store. Must precede the first record with any. It implies
+    /// [`begin_marks`](Self::begin_marks).
     ///
     /// # Errors
     /// As those of [`write`](Self::write).
@@ -337,6 +338,7 @@ impl ObjectStore {
         batch.set_claim(self.claim_with_loans(key.token(), claim));
 
         let _lock = self.stripes.lock(key.token());
+        // The key index, by which keys are listed, has an entry while the register has a value.
         if presence.has_value {
             self.stage_key(&mut batch, RecordKind::Register, key, presence.had_value);
         } else if presence.had_value {

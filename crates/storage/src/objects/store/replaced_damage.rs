@@ -37,6 +37,7 @@ fn entry(key: &ObjectKey) -> String {
     }
 }
 
+/// Returns the key in the map: the token first, so that a range of tokens is one look-up.
 fn place(key: &ObjectKey) -> (Token, Bytes) {
     (key.token(), key.sort().cloned().unwrap_or_default())
 }

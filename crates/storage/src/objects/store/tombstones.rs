@@ -145,6 +145,7 @@ impl ObjectStore {
         let updated = self.update_locked(key, |state, update| {
             let same = is_deleted_as(state, hash);
             if same {
+                // It leads to a deletion, so it may use the reserve of a full disk.
                 let batch = update.batch().set_claim(Claim::Preparation);
                 batch.put(&Family::TOMBSTONES, key.encode(), proof.encode());
             }

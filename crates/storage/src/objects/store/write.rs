@@ -173,6 +173,7 @@ impl ObjectStore {
         // not read.
         let widened = is_element.then(|| crdt::widen(&stored.state, &value, client, order));
         let client = widened.as_ref().unwrap_or(client);
+        // Choose the time of the write, and the context of the values that it replaces (`seen`).
         let mut placed = order.place(&stored.state, value, client, self.has_marks());
         self.check_siblings(key, &stored.state, &placed.value, &placed.seen)?;
 
@@ -200,6 +201,8 @@ impl ObjectStore {
                 drawn.map_err(Error::before_the_write)
             },
         )?;
+        // A counter stores the *totals* that each writer has added. An addition raises those of
+        // this node. Any other write notes them, to check below that they survive the join.
         let own_totals = if is_addition {
             crdt::count(&stored.state, dot.actor, &mut placed.value)?;
             None
@@ -207,11 +210,14 @@ impl ObjectStore {
             crdt::OwnTotals::of(key, &stored.state, dot.actor)
         };
         if is_element {
+            // If the value ends by itself, as a Redis string with an expiry does, its context says
+            // so.
             placed.end_by(crdt::ends_by_ms(&placed.value));
         }
 
         // Join the write into the state, and check the limits of the result.
         let mut delta = placed.into_delta(dot);
+        // A write that only deletes may use the reserve of a full disk.
         let removal = Removal::of(&stored.state, &delta);
         let mut state = stored.state;
         join_states(&mut state, &delta);
@@ -219,6 +225,7 @@ impl ObjectStore {
         // lower ones. So the position is dropped, and the next put takes a new epoch.
         let keeps_epoch = own_totals.is_none_or(|own| own.are_in(&state));
         self.check_context(key, entries_before, state.context())?;
+        // A put that adds entries to the engine is refused if the memory is full.
         self.admit(key, &engine_key, engine_entries, &state)?;
         if is_addition {
             // The totals include all earlier additions, so their dots travel along.
@@ -247,10 +254,13 @@ impl ObjectStore {
         };
         hints(&mut batch);
         if stored.damage.is_some() {
+            // The new record may lack writes that the damaged one had, so the key is noted for
+            // repair.
             self.replaced_damage.add(key, &mut batch);
         }
 
-        // Write the batch. A failed write may reappear, so its dot must not be issued again.
+        // Write the batch. `admit` refuses it on a full disk, which leaves no doubt. A write that
+        // fails after that may reappear, so its dot must not be issued again.
         self.sync.admit(&batch)?;
         let written = self
             .sync
@@ -259,7 +269,8 @@ impl ObjectStore {
         let seq = self
             .note_written([staged], written)
             .map_err(|error| match error {
-                // After this error another node would be asked, and could count the addition again.
+                // After `DiskFull` another node would be asked, and could count the addition again.
+                // `Unsynced` says that the outcome is unknown.
                 Error::DiskFull { reason, .. } if is_addition => Error::Unsynced { reason },
                 error => error,
             })?;
@@ -308,6 +319,7 @@ impl ObjectStore {
 
         let mut update = LockedUpdate::default();
         if is_deleted(&stored.state) {
+            // The update of a deleted key may use the reserve of a full disk.
             update.batch.set_claim(Claim::Tombstone);
         }
         let hash = stored.hash(key);
@@ -330,6 +342,8 @@ impl ObjectStore {
             // The record is written unchanged, so the cached one stays valid.
             let state = (&stored.state).into();
             self.stage(&mut batch, key, engine_key, position, state, indexed)?;
+            // The batch keeps the priority of the update on a full disk. But it now has a record,
+            // so it cannot be `Claim::Meta`, which is always accepted.
             batch.set_claim(update.batch.claim().min(Claim::Deletion));
             // The update comes last, or the record's empty index entry would replace a tombstone's
             // confirmation in it.
@@ -413,6 +427,8 @@ impl ObjectStore {
         let encoded = record::encode(key, &engine_key, stamped, whole);
         self.meters.see(state.len(), state.context().len());
 
+        // Update the index of tombstones and expiries, and then the key index, which lists the keys
+        // that have a value.
         let indexed = Indexed::of(key, state);
         indexed.stage(batch, &engine_key, before);
         if indexed.has_value {
@@ -434,7 +450,8 @@ impl ObjectStore {
             self.format.raise(identity::ITEMS_FORMAT, &self.sync)?;
         }
 
-        // A reader may find the new state in the engine before the cache has it.
+        // A reader may find the new state in the engine before the cache has it. The cache must not
+        // confirm the hash of the old state after that.
         self.cache.remove_fingerprint(&engine_key);
 
         let key_copy = EngineKey::from(&engine_key[..]);
@@ -470,6 +487,7 @@ impl ObjectStore {
                 self.tombstone_count.change(&engine_key, tombstones.into());
             }
             if let Some((item, is_deleted)) = item.filter(|_| written.is_ok()) {
+                // Update what is cached about the ranges of this key's items.
                 self.note_item(&item, &item.encode(), is_deleted);
             }
             match written {

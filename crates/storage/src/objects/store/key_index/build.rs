@@ -135,6 +135,7 @@ impl ObjectStore {
         self.write_unless_full(batch)?;
 
         index.partitions.store(partitions.0, Ordering::Release);
+        // Tell the callers of `objects_version` that any object may have changed.
         index.note_purge();
         Ok(())
     }
@@ -154,7 +155,8 @@ fn needed_keys(
     register_has_value: RegisterHasValue<'_>,
     mut note: impl FnMut(RecordKind, ObjectKey, bool),
 ) -> Result<Option<Bytes>> {
-    // The bases of large registers lie behind all records, and are no keys of their own.
+    // A large register also stores an earlier version, its *base*. The bases lie behind all
+    // records, and are no keys of their own.
     let first_base = base_key(&BEYOND_ALL);
     let rest = (Bound::Included(from), Bound::Excluded(&*first_base));
     let mut bytes = 0;
@@ -167,6 +169,7 @@ fn needed_keys(
         }
         bytes += OVERHEAD_BYTES + engine_key.len() + stored.len();
 
+        // This only decodes the engine key; the record need not be lost.
         let Some(LostRecord { key, is_register }) = LostRecord::at(&engine_key) else {
             continue;
         };

@@ -69,8 +69,9 @@ pub(super) fn prefix(
     bytes
 }
 
-/// Returns the [representative](ObjectKey::representative) that an entry of this keyspace stands
-/// for; `None` if the entry is malformed.
+/// Returns the key that an entry of this keyspace stands for; `None` if the entry is malformed. For
+/// the items of a key, that is their [representative](ObjectKey::representative): the item with the
+/// least possible sort key.
 pub(super) fn key_of(mut entry: Bytes, keyspace: &Keyspace) -> Option<ObjectKey> {
     let has_items = *entry.last()? == 1;
     let key_at = OVERHEAD_BYTES - 1 + keyspace.stored_name().len();

@@ -5,7 +5,8 @@
 //! partition, keyspace and key. It lies in the family `tombstones`, behind the tombstones. An entry
 //! changes in one batch with its record, and only when the key is created or deleted.
 //!
-//! To *stage* a change is to add it to a batch. A *stripe* is one of the locks of keys.
+//! To *stage* a change is to add it to a batch. A *stripe* is one of the locks of keys. The
+//! *representative* of an ordinary key is that key; all items of a partition key share one.
 //!
 //! Invariant: once the index is [complete](build), no record with a value lacks its entry. An entry
 //! may outlast its record, so readers check what they find.
@@ -174,6 +175,7 @@ impl ObjectStore {
         if first.sort().is_none() {
             return Ok(false);
         }
+        // A failed write may add an item at the next opening.
         if self.has_failed_writes() {
             return Ok(true);
         }
