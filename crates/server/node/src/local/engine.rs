@@ -18,6 +18,8 @@ const LOG_FILES_MAX: usize = 16_384;
 /// Opens the engine with the column families of a cluster node, or with those of the raw service in
 /// standalone mode.
 pub(crate) fn open(config: &NodeConfig) -> Result<Arc<dyn Engine>, Error> {
+    // From now on, a thread hands its other tasks away before the engine makes it wait for the
+    // disk.
     crate::local::blocking::hook_storage();
     let families = if config.standalone {
         config.raw_families()?

@@ -76,11 +76,11 @@ pub enum Error {
     /// Another node did not carry out a request. It is retried.
     #[error("another node: {0}")]
     Peer(#[from] ReplicaError),
-    /// A response in an exchange is invalid: the peer runs another release, or is faulty. The
-    /// exchange is retried.
+    /// A response in an exchange of anti-entropy is invalid: the peer runs another release, or is
+    /// faulty. The exchange is retried.
     #[error("anti-entropy: {0}")]
     Exchange(#[from] dynamokv_antientropy::Error),
-    /// The cluster has changed since an exchange began. It is started again.
+    /// The cluster has changed since an exchange of anti-entropy began. It is started again.
     #[error("the cluster has changed since the comparison with {peer} began")]
     ExchangeOver {
         /// The other node.

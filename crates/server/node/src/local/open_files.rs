@@ -38,9 +38,9 @@ fn raise<E>(
 /// File descriptors by use. The rest is for log files and for connections to other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OpenFiles {
-    /// Tables that the engine keeps open; `None` for all.
+    /// Data files (*tables*) that the engine keeps open; `None` for all.
     pub(crate) tables: Option<u32>,
-    /// Connections accepted by gRPC, and as many by HTTP.
+    /// Connections accepted by gRPC, and as many by each of HTTP and Redis.
     pub(crate) connections: usize,
 }
 

@@ -106,7 +106,8 @@ impl Prefetcher {
             let pool = Arc::clone(&gathering.0);
             drop(gathering);
 
-            // The job sends nothing: its end is the signal. A read of another key may hang.
+            // The job sends nothing: dropping it is the signal. A thread may hang in the read of
+            // another key, so a long wait ends the finished reads, and wakes a further thread.
             while timeout(HUNG_AFTER, &mut loaded).await.is_err() {
                 pool.end_finished();
                 pool.wake_one();

@@ -63,7 +63,7 @@ impl Call {
         }
     }
 
-    /// The key, or the partition key of a range; `None` for a listing.
+    /// The key, or the key whose items a range covers; `None` for a listing.
     pub fn key(&self) -> Option<&ObjectKey> {
         match self {
             Self::Get(get) => Some(&get.key),

@@ -13,8 +13,9 @@ use dynamokv_storage::{Error as StorageError, ItemRange, KEY_BYTES_MAX, ObjectKe
 
 use crate::objects::TTL_MS_MAX;
 
-/// The sort key under which a counter with a string is exported; nothing is stored under it. Earlier
-/// programs drop the bytes of a counter, but keep those of an item that they do not know.
+/// The sort key under which a counter that holds a Redis string is exported; nothing is stored
+/// under it. Earlier programs drop the bytes of a counter, but keep those of an item that they do
+/// not know.
 #[doc(hidden)]
 pub const EXPORTED_STRING_SORT: &[u8] = b"\xffcrdt\x01b";
 

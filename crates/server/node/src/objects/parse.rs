@@ -208,6 +208,7 @@ impl Change {
         })
     }
 
+    /// Returns a change that brings no value. It gets an empty one, since `None` would delete.
     fn valueless(kind: WriteKind) -> Self {
         Self {
             kind,
@@ -267,7 +268,8 @@ fn items(key: ObjectKey, range: Range, options: Options) -> Result<Call, Failure
 }
 
 fn delete_range(key: ObjectKey, range: DeleteRange, mut options: Options) -> Call {
-    // A range would not see a delete that only fallbacks have.
+    // The quorum is strict, since a later read of the range would not see a delete that only
+    // fallbacks have.
     options.mode = QuorumMode::Strict;
     let read = ItemsRequest {
         key,

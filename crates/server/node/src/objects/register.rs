@@ -29,6 +29,7 @@ pub struct Versioned {
 impl Versioned {
     /// Returns the content in the form in which an ordinary key is shown.
     pub fn into_state(self) -> State {
+        // The dot `ABSENT` marks the context of a key without a value.
         let marks = match self.value.is_tombstone() {
             true => ABSENT.into(),
             false => CausalContext::new(),

@@ -120,7 +120,8 @@ impl Responder {
         };
 
         if self.after.is_none() && Part::fits(&reply.state, Part::BYTES_MAX) {
-            // A part would clone the context.
+            // The usual read fits into one page, and so needs no `Part`, which would clone the
+            // context.
             page(&reply.state, reply.state.context(), false)
         } else {
             let nothing = CausalContext::new();
@@ -137,7 +138,8 @@ impl Responder {
         with_state(values, reply.state.as_ref()).into()
     }
 
-    /// Gives a linearizable key without a value the context that requires it to stay so.
+    /// If a linearizable key has no value, gives the response the context that stands for the
+    /// condition "the key does not exist".
     fn unless_absent(&self, exists: bool, mut response: Response) -> Response {
         if let (false, Response::Values(values), Some(key)) = (exists, &mut response, &self.key) {
             values.context = context_of_absent(key.keyspace().as_str(), key.key());
@@ -146,6 +148,7 @@ impl Responder {
     }
 
     fn context(&self, seen: &CausalContext) -> Bytes {
+        // `seal` encodes a context so that it is valid for this key alone.
         let sealed = self.key.as_ref().map(|key| seal(seen, key));
         sealed.unwrap_or_default()
     }

@@ -15,7 +15,7 @@ use crate::membership::seeds::{LOOKUP_MAX, Resolver};
 /// Returns the resolver of a node whose listener is `bound` to this address.
 ///
 /// A name that has addresses of the listener's family stands for only those. It may list each node
-/// once for each family, and equal nodes do not answer at the other one.
+/// once for IPv4 and once for IPv6, and nodes with the same settings listen in only one of them.
 pub(super) fn system_resolver(bound: &str) -> Resolver {
     let is_ipv6 = bound.parse().is_ok_and(|bound: SocketAddr| bound.is_ipv6());
     let resolve = move |name: String| async move {
@@ -44,8 +44,8 @@ fn reachable(local: String, host: OsString) -> String {
     }
 }
 
-/// As [`advertised`], but prefers an IP address for a node whose platform chooses its host. Other
-/// nodes seldom resolve the name of such a host.
+/// As [`advertised`], but prefers an IP address for a node whose platform, such as Kubernetes,
+/// chooses its host. Other nodes seldom resolve the name of such a host.
 pub(super) async fn advertised_on_tcp(config: &NodeConfig, bound: &str) -> String {
     let by_name = advertised(config, bound);
     let is_on_platform = config.expect > 0 || config.remove_after_s.is_some();

@@ -72,6 +72,8 @@ pub(super) fn assemble(
         due_queue,
         subscribers,
     } = observers;
+    // From now on, a thread hands its other tasks away before the engine makes it wait for the
+    // disk.
     crate::local::blocking::hook_storage();
 
     // This node as a replica, and as the coordinator of requests.
@@ -101,6 +103,8 @@ pub(super) fn assemble(
         clock.hand(|time| time.now_ms),
         Some(Arc::clone(&pauses)),
     );
+    // `hand` makes a clock that shows one part of the time estimate. A TTL counts from the upper
+    // bound, so that no value expires early.
     coordinator.set_ttl_clock(clock.hand(|time| time.latest_ms));
     coordinator.set_zone_quorums(Arc::<Keyspaces>::clone(&keyspaces));
 

@@ -40,6 +40,7 @@ pub struct NodeBuilder {
     pub(super) wall_clock: WallClock,
     pub(super) pause_clock: Option<PauseClock>,
     pub(super) resolver: Option<Resolver>,
+    /// Answers the health probes with "not ready" while the store opens or is rebuilt.
     pub(super) stand_by: Arc<StandBy>,
     pub(super) transport: Box<dyn FnOnce(Peers) -> DynTransport + Send + Sync>,
 }

@@ -202,7 +202,8 @@ impl Node {
             let _ = self.stop().await;
             tracing::error!(%failure, "node restarts");
 
-            // If this fails, each attempt to start does too, and reports it.
+            // Answer the health probes with "not ready" until the node is back. If this fails, each
+            // attempt to start does too, and reports it.
             if let Ok((guard, _)) = template.config.load_security() {
                 let _ = template.stand_by.begin(&template.config, guard).await;
             }
@@ -214,7 +215,9 @@ impl Node {
 
             let start = || {
                 let mut next = template.again();
-                // The directory is the same, so the data of a former self cannot come back.
+                // If the damage has destroyed its id, the node replaces its *former self*, the
+                // member with its address and name. The directory is the same, so that member's
+                // data cannot come back.
                 if is_damaged && !next.config.replaces_by_id() {
                     next.config.replace = Some(FORMER_SELF.to_owned());
                 }
@@ -258,8 +261,9 @@ pub(super) async fn create_keyspace(
     Err(Arc::new(Error::CannotCreateKeyspace { name, reason }))
 }
 
-/// Takes the leave of this node back if it is held up, since others have asked at the same time.
-/// Completes only then, with the reason. The node would otherwise leave at some later join.
+/// Takes the leave of this node back if it is held up: others have asked at the same time, and too
+/// few members would stay. Completes only then, with the reason. The node would otherwise leave at
+/// some later join.
 async fn withdraw_if_held(core: &DataPath) -> String {
     loop {
         sleep(RETRY_EVERY).await;

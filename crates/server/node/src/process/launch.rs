@@ -24,12 +24,15 @@ impl NodeBuilder {
     /// Starts the node on the network of the machine.
     pub(super) async fn launch_on_tcp(mut self) -> Result<Running, Error> {
         self.config = self.config.with_plain_addresses()?;
+        // Read first, since `fit_memory` replaces the setting by the lowest of all limits.
         let limit_mib = self.config.memory_limit_mib;
         self.config.fit_memory();
 
         // Wrong settings must stop the node before it migrates its data.
         self.config.validate()?;
         let (guard, security) = self.config.load_security()?;
+        // The stand-by answers the health probes with "not ready" until the node takes their port
+        // over.
         let stand_by = Arc::clone(&self.stand_by);
         stand_by.begin(&self.config, guard.clone()).await?;
 
@@ -42,6 +45,8 @@ impl NodeBuilder {
 
         let port = open(&Tcp, &self.config.listen).await?;
         let address = address::advertised_on_tcp(&self.config, &port.address).await;
+        // The first seed creates the cluster, so this node must recognise itself under another
+        // name.
         address::respell_first_seed(&mut self.config, &address, &port.address).await;
         self.resolver
             .get_or_insert_with(|| address::system_resolver(&port.address));
@@ -131,6 +136,7 @@ impl NodeBuilder {
         }
 
         let has_directory = !brought && config.engine != EngineKind::Memory;
+        // The identity tells this directory from a copy of it, which may be outdated.
         let identity = has_directory.then(|| copied_directory::identity_of(&config.data_dir));
         let around = Environment {
             engine,

@@ -322,6 +322,8 @@ fn start(
 
     // Load what the previous start has saved.
     let (store, observers) = open_store(config, &around)?;
+    // Find out whether the disk may lack writes or votes: after a power loss, or because the
+    // directory is a copy. `moved` is `Some` for a copy from after a clean stop.
     power_loss::check(&store, config.durability)?;
     let moved = match around.directory_identity {
         Some(identity) => copied_directory::check(&store, identity)?,
@@ -334,6 +336,7 @@ fn start(
     let saved = load_membership(&store, me, &bootstrap)?;
     let liveness = saved_state::load_liveness(&store)?;
     let ticket = restart_ticket::load(&store)?;
+    // The *place* is the weight and zone that this node requests.
     let place = Place::at_start(config, &store, &saved)?;
 
     // Build the view of the cluster from that.
@@ -375,6 +378,8 @@ fn start(
         liveness,
     };
     let service = Arc::new(assemble(config, loaded, around, transport, progress)?);
+    // In *quarantine*, a member serves no requests until the others have checked that its disk is
+    // not outdated.
     quarantine::begin(&service.health.quarantine)?;
     engine_restart::report_loss(&service.core);
     place.report(&service.core.problems);

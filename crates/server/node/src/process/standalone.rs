@@ -51,6 +51,8 @@ impl Standalone {
             ..RawOptions::default()
         };
         let engine = engine::open(&config)?;
+        // A disk that has lost writes of unknown keys must not serve until an operator accepts
+        // that.
         unknown_loss::refuse(engine.as_ref(), &config)
             .map_err(|error| error.in_directory(&config.data_dir))?;
         let store = Arc::new(RawStore::open(engine, options)?);

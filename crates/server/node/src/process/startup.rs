@@ -51,8 +51,10 @@ pub(crate) fn open_store(
     config: &NodeConfig,
     around: &Environment,
 ) -> Result<(Arc<ObjectStore>, Observers), Error> {
+    // A disk that has lost writes of unknown keys must not serve if no other node has copies.
     unknown_loss::refuse(around.engine.as_ref(), config)?;
     let new_id = NodeId(around.random_seed.max(1));
+    // With `remove-after-s`, a node that was removed takes the new id here, and keeps its data.
     rejoin::automatically(config, &around.engine, new_id, (around.wall_clock)())?;
 
     let kept = ObjectStore::owner(around.engine.as_ref())?.map(NodeId);
@@ -95,7 +97,8 @@ pub(crate) fn load_membership(
     // node learns the ring from the others, as one with an empty disk does.
     old.member &= in_a_ring || old.leaving || !store.engine().lost_synced_writes();
     if old.member && !in_a_ring && !old.leaving {
-        // The node has stopped before it could save when it was removed.
+        // The node was removed, and has stopped before it could save the time of that. 0 stands for
+        // an unknown time.
         saved_state::save_removed(store, 0)?;
     }
     if saved_state::load_removed(store)?.is_some() {
@@ -176,6 +179,8 @@ pub(crate) fn start_gossip(
     if let Some(ring_state) = saved.ring_state.clone() {
         gossip.set_ring_state(ring_state)?;
     }
+    // Tell the other nodes that the cluster is small because it has lost members, and not because
+    // it is new.
     if saved.shrunk {
         reach::announce_shrunk(&mut gossip)?;
     }

@@ -86,7 +86,7 @@ async fn keep_rejoining(node: Weak<Shared>) {
     }
 }
 
-/// Starts the node again on the engine that it has, which may be its only copy of a write.
+/// Starts the node again on the engine that it has open, which may hold the only copy of a write.
 async fn restart(node: &Shared) -> Result<(), Error> {
     let engine = Arc::clone(node.parts().store().engine());
     let removed = node.running.lock().take();

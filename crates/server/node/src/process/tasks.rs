@@ -111,7 +111,9 @@ pub(super) fn spawn(
     }
 
     // Each entry is `name, rules: future;`, where `n` is the node's services and `w` the worker.
-    // `with` moves values into the future.
+    // `with` moves values into the future. The rules are defined below: the end of a *critical*
+    // worker stops the node, and a *member* worker is suspended in quarantine, while the others
+    // check this node's start. The *duty* is the class of threads on which it may block.
     workers! { |n, w|
         "gossip events", CRITICAL_WATCHDOG with events:
             gossip_events::run(&n.core, &n.health.quarantine, &n.health.bootstrap, events, &w);
@@ -127,7 +129,7 @@ pub(super) fn spawn(
         "cluster settings", LOCAL:
             settings::run(&n.core, &n.core.metadata, &w);
         "catalog", LOCAL: catalog::fetch::run(&n.core, &n.core.metadata.catalog, &w);
-        // A count that is abandoned would leave its partition in the tallies, as empty.
+        // Critical, since a count that is abandoned would leave its partition counted as empty.
         "quota counting", CRITICAL: quotas::count(&n.core, &n.core.metadata.quotas, &w);
         "quota reports", LOCAL: quotas::reports::run(&n.core, &n.core.metadata.quotas, &w);
         "membership changes", CRITICAL_MEMBER with saved, streaming: ChangeExecutor::new(

@@ -19,7 +19,8 @@ const BACKUP: &str = "backup/";
 const DATABASE: &str = "backup/database/";
 const RESTORE: &str = "backup/restoring/";
 const LOSS_REPORT: &str = "backup/linearizable-loss";
-/// Begins the name under which operators see and export the late keys of a keyspace.
+/// Begins the name under which operators see and export the *late keys* of a keyspace: those that
+/// were set aside when it was created or restored.
 pub(crate) const LATE_KEYS: &str = "late-keys/";
 /// The value of a certificate.
 pub(crate) const DENIED: &str = "denied";
@@ -43,7 +44,8 @@ pub(crate) enum Name<'a> {
     /// A denied certificate, by its serial number.
     Certificate(&'a str),
     Token(u64),
-    /// The consent to a [loss](super::majority_loss). Only commands use this name.
+    /// The operator's consent to a [loss](super::majority_loss) of most replicas of some
+    /// linearizable keys. Only commands use this name.
     Loss,
     /// The nodes of that loss, until it is accepted.
     LossReport,
@@ -60,7 +62,7 @@ pub(crate) enum Name<'a> {
 }
 
 impl<'a> Name<'a> {
-    /// Returns the mark of a keyspace, if that has the name of a database from 1 to 15.
+    /// Returns the mark of a keyspace, if that has the name of a Redis database from 1 to 15.
     pub(super) fn database(keyspace: &'a str) -> Option<Self> {
         (database_number(keyspace)? > 0).then_some(Self::Database(keyspace))
     }

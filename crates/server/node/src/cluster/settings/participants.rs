@@ -30,7 +30,7 @@ pub(crate) struct Participants {
     write_quorum: usize,
 }
 
-/// The members that have not taken a step.
+/// The members that have not taken a step of the creation.
 pub(crate) struct Missing {
     pub(crate) awaited: Vec<NodeId>,
     /// Whether further nodes are missing, but not awaited.
@@ -47,6 +47,7 @@ impl Participants {
         });
 
         base.cluster.gossip().with(|gossip| {
+            // `needed` is the nodes of both rings, without those that are being removed.
             let mut members = gossip
                 .ring_state()
                 .map(RingState::needed)
@@ -61,7 +62,8 @@ impl Participants {
             let removes_any = gossip
                 .open_change()
                 .is_some_and(|open| !open.removing.is_empty());
-            // A node that has a stage, but is in no ring, took part in a join that did not finish.
+            // A node that gossips a stage of a membership change, but is in no ring, took part in a
+            // join that did not finish.
             let has_former_joiner = gossip.members().any(|state| {
                 state.profile.status.wants_in()
                     && state.stage_mark().is_some()

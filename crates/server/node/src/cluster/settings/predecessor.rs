@@ -32,6 +32,7 @@ pub(super) fn declare(base: &Base, metadata: &Metadata) -> Result<(), Error> {
     };
 
     let name = ClusterSettings::PREDECESSOR;
+    // Without a vote, a new value replaces the present entry only if it has a higher rank.
     let rank = metadata.catalog.entry(name).rank + 1;
     let id = String::from_utf8_lossy(&id).into_owned();
     Proposer::new(base, &metadata.catalog, COMMAND_WAIT).declare_next(name, rank, Some(id));

@@ -5,6 +5,8 @@
 //! *rank* of an entry counts steps that are never undone, and a higher one wins. The rank of a
 //! keyspace is its *incarnation*, the number of its present life: a drop or a clear raises it. A
 //! *switch* is a setting that turns a feature on for good.
+//!
+//! The *late keys* of a keyspace were set aside when it was created or restored.
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
@@ -102,7 +104,8 @@ pub(super) fn next(
     }
 }
 
-/// Checks the change of a cluster setting. Returns whether the setting can change at all.
+/// Checks the change of a cluster setting. Returns `false` for one whose value is fixed in this
+/// release.
 fn check_setting(base: &Base, change: Change<'_>, entry: &Entry) -> Result<bool, AdminError> {
     let Change { name, value } = change;
     let broken = |rule: &str| invalid(format!("{name}: {rule}"));
@@ -185,7 +188,8 @@ fn kept_replicas(base: &Base) -> Option<usize> {
     })
 }
 
-/// Returns the smaller of the number of replicas that is kept, and the one that is `ordered`.
+/// Returns the smaller of two numbers of replicas: that of the ring after the open membership
+/// change, and the one that an operator has set (`ordered`).
 fn fewest_replicas(base: &Base, ordered: Option<usize>) -> usize {
     let numbers = kept_replicas(base).into_iter().chain(ordered);
     numbers.min().unwrap_or(REPLICAS_MAX)
@@ -220,6 +224,8 @@ fn next_keyspace(
     }
 
     if command.ends_incarnation() {
+        // This is a drop or a clear. It is refused if members that are out of reach could still
+        // take writes, which they would lose later.
         Deletion::of(base, keyspace, entry).check_reachable(base, keyspace)?;
         let incarnation = entry.rank + 1;
         if command == KeyspaceCommand::Clear {
@@ -249,6 +255,7 @@ fn next_keyspace(
         return Ok(None);
     }
 
+    // This switch is on once no member runs release 0.1.1 any more.
     let has_format_11 = || {
         base.cluster
             .gossip()

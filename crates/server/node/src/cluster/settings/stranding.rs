@@ -90,8 +90,8 @@ impl Forecast {
             };
 
             let settings = settings_in(&entry).filter(|of| of.dropped.is_none());
-            // A pending keyspace opens only if it is empty, and a new rank means a drop, a clear or
-            // a replacement.
+            // A *pending* keyspace is being created, and opens only if it is empty. The rank of an
+            // entry grows when its keyspace is dropped, cleared or replaced.
             let is_pending = settings.is_some_and(|settings| settings.pending);
             if is_pending || entry.rank != metadata.catalog.entry(&name).rank {
                 forecast.emptied.insert(keyspace.to_owned());

@@ -138,6 +138,7 @@ pub(crate) fn list(base: &Base, metadata: &Metadata, first: u64, limit: usize) -
     ids.filter_map(|id| find(metadata, id)).collect()
 }
 
+/// Declares a record and confirms it. A majority is enough, so the condition accepts any nodes.
 async fn publish(token: &TokenRecord, proposer: &mut Proposer<'_>) -> Result<(), AdminError> {
     proposer.declare(record_of(token));
     proposer

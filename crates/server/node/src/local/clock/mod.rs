@@ -27,7 +27,8 @@ const SKEW_MAX: Duration = Duration::from_secs(600);
 const NOTABLE: Duration = Duration::from_secs(1);
 /// After a longer stop, a node cannot rule out that its clock has leapt. It saves the time each minute.
 const LONG_STOP: Duration = Duration::from_secs(180);
-/// Time after a leap or a long stop in which nothing is deleted, unless the grace time is short.
+/// Time after a leap or a long stop in which nothing is deleted. Half of the grace time of
+/// tombstones applies instead if that is shorter.
 const HOLD: Duration = Duration::from_secs(120);
 /// Requests share one comparison of the clocks for this long.
 const SHARED_FOR_MS: u64 = 50;
@@ -135,8 +136,8 @@ impl Clock {
     }
 
     /// Returns a time that has certainly come, if most clocks confirm it and it has not just leapt.
-    /// Ages are counted between such times alone: what a wrong clock has dated back would be very
-    /// old as soon as the clock is right.
+    /// Ages are measured only between such times: a date from a clock that was far behind would
+    /// look very old as soon as that clock is corrected.
     pub(crate) fn confirmed_ms(&self) -> Option<u64> {
         self.confirm(&self.read())
     }

@@ -22,6 +22,7 @@ impl Settings for NodeConfig {
     const ALIASES: &'static [(&'static str, &'static str)] = &[("seeds", "seed")];
 
     fn check(&self) -> Result<(), ConfigError> {
+        // These methods parse settings, and are called here only for their errors.
         self.node_id()?;
         self.replaced_id()?;
         self.raw_families()?;
@@ -32,6 +33,7 @@ impl Settings for NodeConfig {
         let secured = self.security().check();
         secured.map_err(|(key, reason)| ConfigError::new(key, reason))?;
 
+        // The number of replicas that a cluster of these settings has once it is fully grown.
         let replicas = self.replicas_goal().unwrap_or(self.copies());
         let hard = self.siblings_hard;
         // A node that joins does not know the number of replicas yet.

@@ -96,8 +96,9 @@ impl Unit {
         })
     }
 
-    /// Makes the unit's directory a default below the settings file. The node stays there while
-    /// that directory has the newer data, since it would otherwise start empty or outdated.
+    /// Makes the unit's directory the default, which `data-dir` in the settings file overrides. The
+    /// node still stays in the unit's directory while that has the newer data, since it would
+    /// otherwise start empty or outdated.
     fn choose_data_dir(&self, loaded: &mut Loaded<NodeConfig>) {
         let given = loaded.settings.data_dir.clone();
         let (found, configured) = match loaded.origin("data-dir") {
@@ -161,7 +162,7 @@ impl Unit {
 fn has_keys(directory: &Path) -> bool {
     let is_empty = || {
         let engine = open_directory_read_only(directory)?;
-        // A store that is only read knows no family without a record.
+        // An engine that is opened read-only lists only the column families that have records.
         if !engine.families().contains(&Family::OBJECTS) {
             return Ok(true);
         }

@@ -506,7 +506,8 @@ impl NodeConfig {
             .then_some(self.replicas)
     }
 
-    /// Returns the only seed if it is a name, which the platform is then taken to keep up to date.
+    /// Returns the only seed if it is a DNS name. The platform that runs the nodes, such as
+    /// Kubernetes, is then taken to keep that name up to date.
     pub(crate) fn platform_name(&self) -> Option<&str> {
         match self.seeds.as_slice() {
             [name] if name.parse::<SocketAddr>().is_err() => Some(name),
@@ -519,7 +520,7 @@ impl NodeConfig {
         self.remove_after_s.map(Duration::from_secs)
     }
 
-    /// The reader of this node's advice.
+    /// Whom the advice in this node's messages addresses: an operator, or the embedding program.
     pub(crate) fn audience(&self) -> Audience {
         self.derived.audience
     }

@@ -47,9 +47,11 @@ const KEYS_ON_DISK: Thresholds = &[(Level::Low, 85), (Level::Full, 95)];
 const HYSTERESIS: u64 = 2;
 /// Percent from which on freed memory does not count as free, since its reuse is not certain.
 const BRINK: u64 = 96;
-/// Most bytes of `RLIMIT_DATA` that keys must leave: as many as their index has, up to a quarter.
-/// The allocator unmaps little, and one thread cannot use what another has freed, so even a clear
-/// maps some 50 MiB more.
+/// Upper bound of the *reserve*: the part of a limit on mapped memory, such as `RLIMIT_DATA`, that
+/// keys must leave free. The reserve is as large as the index, and at most a quarter of the limit.
+///
+/// The allocator unmaps little, and one thread cannot use what another has freed. So even the clear
+/// of a keyspace maps some 50 MiB more.
 const MAPPED_RESERVE: u64 = 64 << 20;
 
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
@@ -192,7 +194,8 @@ impl MemoryLimit {
     /// and uses them for the next keys.
     fn without_freed(&self, mut reading: Reading, engine_bytes: u64, peak: &mut Peak) -> Reading {
         let used = reading.used;
-        // Mapped pages that are not resident were freed as well.
+        // If the limit also counts mapped memory, growth is measured in resident bytes: mapped
+        // pages that are not resident are free as well.
         let resident = reading.counts_reserved().then(|| self.resident_bytes());
         let resident = resident.flatten().unwrap_or(used);
         if engine_bytes >= peak.engine_bytes {

@@ -1,4 +1,5 @@
-//! Finds the keys with the most requests: the Space-Saving sketch, on a sample of the requests.
+//! Finds the keys with the most requests: the Space-Saving sketch, on a sample of the requests. A
+//! *period* is the time between two calls of `fade`.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -19,7 +20,8 @@ const PERIOD: u64 = 1 << 40;
 
 #[derive(Debug, Default)]
 pub(crate) struct Hottest {
-    /// Requests in this period, above a multiple of [`PERIOD`] that differs for each.
+    /// The number of the period times [`PERIOD`], plus the requests in this period. The first part
+    /// makes each period hash other numbers, and so choose another sample.
     seen: AtomicU64,
     entries: Mutex<Vec<Entry>>,
 }
@@ -39,6 +41,7 @@ struct Entry {
 impl Hottest {
     pub(crate) fn note(&self, keyspace: &str, key: &[u8]) {
         let seen = self.seen.fetch_add(1, Relaxed);
+        // One in `weight` requests is sampled, and counts for that many.
         let weight = (seen % PERIOD / TAKEN + 1).next_power_of_two();
         // A hash chooses the sample. Taking every n-th request would miss keys of clients that
         // repeat a pattern.

@@ -43,6 +43,7 @@ impl Requests {
         let keyspace = request.keyspace();
         let key = &request.key;
         let is_key = !key.is_empty() && !matches!(request.operation, Operation::ListKeys(_));
+        // A validation only asks whether a key has changed since a read that was counted already.
         if is_authorized
             && is_key
             && key.len() + keyspace.len() <= HOT_BYTES_MAX

@@ -121,6 +121,7 @@ impl Pool {
     fn serve(self: Arc<Self>) {
         let _runtime = self.runtime.enter();
         let pool = Arc::clone(&self);
+        // A shutdown of the runtime closes the pool, and keeps the timers until this thread ends.
         guard_this_thread(move || pool.close());
 
         let mut state = self.state.lock();
