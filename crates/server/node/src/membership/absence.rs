@@ -74,6 +74,9 @@ impl Absences {
 /// Waiting for it would block the join that relieves it. A full node whose share grows is waited
 /// for, so that the operator can still cancel the change.
 fn is_too_full(gossip: &Gossip, view: &View, id: NodeId) -> bool {
+    // A *receiver* gains partitions by the change. It is *relieved* if it loses at least as many,
+    // or if the change only adds members. A node that *defers* its gains lets the others go on
+    // without them, and so need not count as absent.
     let is_relieved = || gains::is_relieved(view, id) && !planted::is("full-receiver-awaited");
     reports(gossip, id, Kind::DiskFull)
         && reports(gossip, id, Kind::Transfers)

@@ -103,6 +103,8 @@ impl Bootstrap {
     pub(crate) fn due(&self, gossip: &mut Gossip) -> Option<&RingState> {
         match &self.plan {
             Plan::After(others, ring_state) => {
+                // `may_bootstrap` holds once all these addresses have answered that they know no
+                // cluster.
                 let is_first = self.has_listened() && self.overheard.lock().is_none();
                 (is_first && gossip.may_bootstrap(others)).then_some(ring_state)
             }
@@ -133,7 +135,8 @@ impl Bootstrap {
             return Some(format!("{} must answer first", silent(gossip, &listed)));
         }
 
-        // No operator would restart this node, so a cluster that has stopped calling is gone.
+        // Only a recent call counts here: with `expect` no operator would restart this node, so a
+        // cluster that has stopped calling is taken to be gone.
         if let Some(Call { from, .. }) = self.recent_call() {
             return Some(format!("{from} belongs to a cluster of this name"));
         }

@@ -4,6 +4,9 @@
 //! Both happen in one update of the [ledger](super::decision::ledger), the catalog entry with the
 //! decisions on changes. So a request is either withdrawn or committed, and a withdrawn one is not
 //! planned again.
+//!
+//! `Open::forward` returns why the open change can no longer be aborted, and `None` while it can.
+//! The ledger lists a removed member as *vacant* if its replacement has failed.
 
 use std::time::Duration;
 
@@ -186,6 +189,8 @@ fn withdraw(
             continue;
         };
 
+        // The withdrawal names the ring that the node must have before it takes its request back.
+        // If the open change carries the request out, that is the ring after this change.
         let moving = open.as_ref().filter(|open| open.grants(node));
         ledger.withdraw(node, moving.map_or(ring, |open| open.change.target.number));
         if let MembershipRequest::Replace(dead) = wish {

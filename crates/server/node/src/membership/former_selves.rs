@@ -1,4 +1,5 @@
-//! Keeps a node that has lost its data directory from joining beside its former self.
+//! Keeps a node that has lost its data directory from joining beside its *former self*: the member
+//! whose address and name it has.
 //!
 //! 1. No proposer admits a node while its [former self](Gossip::former_self_of) is in a ring.
 //! 2. Each member gossips the former self of each waiting node, which may never have met it. The
@@ -6,8 +7,9 @@
 //! 3. With `replace = "former-self"`, the node asks to replace its former self for as long as it
 //!    has the consent of all other replicas of the former self's partitions.
 //!
-//! Invariant: a consent names the new id, so it proves that its replica was whole after the loss. A
-//! replica that has lost its disk at the same time gives none, however long it seems to be live.
+//! Invariant: a consent names the new id, so it proves that its replica still had all its data
+//! after the loss. A replica that has lost its disk at the same time gives none, however long it
+//! seems to be live.
 
 use std::collections::BTreeSet;
 
@@ -70,6 +72,8 @@ pub(crate) fn waiting(gossip: &Gossip, view: &View, config: &NodeConfig) -> Opti
     let mut opinions = members.filter_map(|member| opinion_of(gossip, member));
     let (former_self, opinion) = opinions.find(|(former_self, _)| view.has_member(*former_self))?;
 
+    // A node whose setting `replace` names a member does not wait here. It names itself until it
+    // has learnt that member's zone and weight.
     let is_named = |dead| dead == local.id || view.has_member(dead);
     let obstacle = if config.replaces_former_self() {
         let obstacle = obstacle(gossip, view, config, former_self, opinion);

@@ -115,7 +115,9 @@ pub(super) fn with_sources(
             return gain;
         }
 
-        // A write with fewer copies may be on absent owners only, which pass it on at their return.
+        // The present owners are certain to have only the writes with at least `findable` copies.
+        // One with fewer may be on absent owners only, which pass it on at their return. So the
+        // transfer reads enough owners to find each write with `covered` copies.
         let findable = NonZeroUsize::MIN.saturating_add(owners.len() - present);
         let covered = write_quorum.max(findable).min(majority);
         owners.sort_by_key(|id| absent.contains(id));

@@ -8,7 +8,8 @@
 //! 4. When all members have, the one with the lowest id opens the keyspace.
 //!
 //! A member that finds a key withdraws the creation. [`Participants`] says which members are
-//! skipped because they are away. What only they have becomes the *late keys* of the keyspace.
+//! skipped because they are away. What only they have becomes the *late keys* of the keyspace,
+//! which are set aside: clients cannot see them.
 //!
 //! A keyspace is *pending* while it is being created. An *incarnation* is one numbered life of a
 //! keyspace, whose data is apart from that of the others.
@@ -66,7 +67,8 @@ pub(crate) async fn run(
         } else if metadata.catalog.exists() {
             step(base, metadata, registers, worker).await?;
 
-            // A member that answers, but cannot take its steps, is skipped only if it fails a probe.
+            // A member that answers, but cannot take its steps, is skipped only if it fails a
+            // probe. Suspecting the members makes this node probe them.
             if looks >= LOOKS_BEFORE_PROBES {
                 for node in reachable(base) {
                     base.cluster.suspect(node);
@@ -167,7 +169,8 @@ async fn prepare_votes(
         return catch_up::unusable(registers, &registers.cluster.view()).is_empty();
     }
 
-    // The usual catch-up may need the member that is away, so it is not awaited.
+    // The usual catch-up may need the member that is away, so it is not awaited. For the first
+    // linearizable keyspace, `founding` makes this node a voter with those that have answered.
     let founded = founding::run(registers, reports.keys().copied().collect()).await;
     founded.inspect_err(|error| worker.note(error)).is_ok()
 }
@@ -276,6 +279,7 @@ async fn search(
         if used.contains(&defined.keyspace) {
             tracing::warn!(keyspace = %defined.keyspace, "keyspace not created: it has keys");
             finish(base, metadata, defined, Outcome::Withdrawn, worker).await;
+            // A name that has data is then created as an ordinary keyspace, if it is unknown.
             base.keyspaces.note_data(&defined.keyspace);
         } else {
             empty.insert(defined.keyspace.to_string(), defined.version);

@@ -1,5 +1,6 @@
 //! Deletes the data of the [incarnations](crate::base::keyspaces) of keyspaces that a drop, a clear
-//! or a discard of late keys has ended. An *incarnation* is one numbered life of a keyspace.
+//! or a discard of late keys has ended. An *incarnation* is one numbered life of a keyspace. *Late
+//! keys* were set aside when it was created or restored.
 //!
 //! Nothing waits for this: no request reads such data, and no member takes it from another one.
 //! A write that began before the command can still store its own copy until its timeout ends, so a
@@ -74,6 +75,7 @@ pub(crate) async fn run(
 fn unpurged(base: &Base) -> Option<u64> {
     let table = base.keyspaces.table();
     let defined = table.by_name.values();
+    // Incarnations are numbered from 0, so the first that is kept tells how many have ended.
     let ended: u64 = defined.map(|defined| defined.first_kept()).sum();
 
     // If the saved number cannot be read, the passes are only repeated.
@@ -95,6 +97,7 @@ async fn pass(
 
     // Without the sync, an ended incarnation could return with a restart, and lack its data.
     metadata.catalog.sync().await?;
+    // Wait for the operations that this node has begun before now.
     let drain = base.coordinator.drain();
     drain.ended_before(base.cluster.refresh()).await;
 

@@ -28,6 +28,7 @@ impl Place {
         let configured = WeightAndZone::configured(config);
         // The place that an operator has ordered with `dynamokv set-place`, if any.
         let ordered = saved_state::load_ordered_place(store)?;
+        // That place holds, except for a setting that was changed after the command.
         let wanted = ordered.as_ref().map(|it| it.given(&configured));
         let wanted = wanted.unwrap_or(configured);
 

@@ -97,6 +97,7 @@ pub(crate) async fn clean_up(
 
         // A pass does not wait for an open change: after an abort, the disk may be full of copies.
         // The ring number grows when that change ends, so a whole pass follows.
+        // The id of the cluster is 0 while the node knows none.
         let due = view.fence.cluster != 0 && done_for != Some(view.fence.number);
         if due {
             match pass(&cleanup, registers, &view).await {

@@ -107,7 +107,8 @@ impl Seeds {
     ) -> Result<BTreeSet<String>, String> {
         let listed = try_join_all(seeds.iter().map(|seed| self.resolve(seed))).await?;
 
-        // If its own name fails, this node takes itself for another one that does not answer yet.
+        // If this node's own name does not resolve, its address stays in the list. It then counts
+        // as another seed, which has not answered yet.
         let own = self.resolve(own).await.unwrap_or_default();
         Ok(&listed.into_iter().flatten().collect() - &own)
     }
@@ -125,7 +126,8 @@ fn misses_no_member(gossip: &Gossip) -> bool {
 
 /// Contacts the listed addresses in turn, from the one after the last call's.
 fn contact(gossip: &mut Gossip, listed: &BTreeSet<String>, turn: &mut usize) {
-    // A founder needs the answer of each address, also if gossip has brought word of its node.
+    // A node that may create the cluster needs the answer of each address. So without a cluster, it
+    // also contacts the addresses of nodes that gossip shows as live.
     let has_cluster = gossip.ring_state().is_some();
     let live = BTreeSet::from_iter(gossip.live().filter_map(|id| gossip.address_of(id)));
     let is_due = |address: &&String| !(has_cluster && live.contains(address.as_str()));

@@ -99,7 +99,7 @@ pub(crate) fn check(store: &ObjectStore, identity: u128) -> Result<Option<Moved>
 
 impl Moved {
     /// Makes the directory the original, and gives up the votes unless the ticket was redeemed.
-    /// Must run in the quarantine.
+    /// Must run in the quarantine, the time after a start in which the node serves no requests.
     pub(crate) fn settle(
         self,
         registers: &Registers,

@@ -28,6 +28,7 @@ pub(crate) async fn run(
     acceptor: &Acceptor,
     worker: &Worker,
 ) -> Ended {
+    // The mender replaces the records that the engine has lost, some in each step.
     let mut mender = Mender::default();
     loop {
         for key in base.store.incomplete_keys() {
@@ -55,5 +56,6 @@ async fn complete(repair: &Repair, view: &View, key: &ObjectKey) -> Result<bool,
     if !view.stores(view.me, key.token()) {
         return Ok(true);
     }
+    // This fetches the copies of the other replicas, and returns whether all have answered.
     Ok(replace_damaged(repair, view, std::slice::from_ref(key)).await?)
 }

@@ -94,7 +94,8 @@ pub(crate) struct Quarantine {
 }
 deref_to_base!(Quarantine);
 
-/// What a start must prove if the last stop was clean.
+/// What a start must prove if the last stop was clean. `moved` is `Some` if the directory is a
+/// copy, whose Paxos votes count only if the ticket is redeemed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LastStop {
     pub(crate) ticket: Option<Ticket>,
@@ -251,13 +252,14 @@ impl Quarantine {
 /// The failure of the store, or [`Error::OlderDisk`] if the node was restored from a snapshot that
 /// has expired since.
 pub(crate) fn begin(quarantine: &Quarantine) -> Result<(), Error> {
+    // Keep `tombstone-grace-s` with the data, for commands such as `dynamokv restore`.
     super::restore::grace::save(&quarantine.store, &quarantine.config)?;
     let view = quarantine.cluster.view();
 
     // A snapshot that was restored, and started only after the grace time, would bring deleted keys
-    // back. The sign of a restore is that all partitions await a refill. A refill after a power
-    // loss is exempt: a node syncs a tombstone before it agrees to its collection, whatever
-    // `durability` says.
+    // back. The sign of a restore is that all partitions await a refill (are `forgotten`). A refill
+    // after a power loss is exempt: a node syncs a tombstone before it agrees to its collection,
+    // whatever `durability` says.
     let in_doubt = view.forgotten.len() == view.current.partitions() as usize
         && !saved_state::lacks_only_latest(&quarantine.store)?;
     let was_away = quarantine.before_start(quarantine.last.at_ms, quarantine.clock.machine_ms());

@@ -10,7 +10,8 @@ use super::lost_records;
 use crate::base::saved_state;
 use crate::{Error, NodeConfig};
 
-/// Returns whether the engine, when it opened, lacked writes that only a refill brings back.
+/// Returns whether the engine, when it opened, lacked writes that only a *refill* brings back: the
+/// repair of whole partitions from the other replicas. Records with known keys are mended singly.
 pub(crate) fn needs_refill(engine: &dyn Engine) -> bool {
     engine.lost_synced_writes() && {
         let losses = engine.losses();
@@ -39,7 +40,8 @@ pub(crate) fn refuse(engine: &dyn Engine, config: &NodeConfig) -> Result<(), Err
     };
     let has_only_copies = config.standalone
         || match saved_state::ring_state_in(engine)?.map(|ring_state| ring_state.current) {
-            // A founder that is still alone has acknowledged writes only if one copy suffices.
+            // A node that has created its cluster and is still alone has acknowledged writes only
+            // if one copy suffices.
             Some(ring) => ring.replicas < 2 || ring.members.len() < 2 && config.write_quorum == 1,
             None => config.copies() < 2,
         };

@@ -71,7 +71,8 @@ impl Situation {
     }
 
     fn silence_suffices(&self) -> bool {
-        // Each write is then on a member that stays, and is whole.
+        // With fewer impaired members than W, each write is also on one that stays and needs no
+        // refill.
         let is_covered = self.impaired < self.write_quorum || planted::is("silence-suffices");
 
         // A member that is cut off may have the platform's word against this side, and act on it

@@ -3,7 +3,8 @@
 //! The *platform*, such as Kubernetes, runs the nodes, and its *word* is the DNS answer that lists
 //! them. Each member takes these steps by itself, in one *round* per gossip interval:
 //!
-//! 1. It notes the [`silences`]. A member is *silent* if it is down, and has no new heartbeat.
+//! 1. It notes the [`silences`]. A member is *silent* if it is down, and has no new heartbeat. It
+//!    is *doubted* as soon as its heartbeats stop.
 //! 2. It asks the platform for its [`word`] on them, and the [`guards`] judge each one.
 //! 3. It requests the removal of a member that has been silent for the whole time, once the guards
 //!    have agreed for some rounds in a row. When a cut heals, the members return one after another,
@@ -104,7 +105,8 @@ impl AutoRemoval {
                 *self.newcomer_waits.lock() = reason;
             }
 
-            // This bounds the age of the data, if this node is removed later without learning when.
+            // Save the time at which all members were live. If this node is removed later without
+            // learning when, that time bounds the age of its data.
             let is_member = base.cluster.view().current.contains(base.me);
             if is_member && silences.doubted().is_empty() && Instant::now() >= note_at {
                 if let Err(error) = saved_state::save_all_live(&base.store, base.clock.machine_ms())
@@ -145,8 +147,9 @@ fn newcomer_waits_for(base: &Base, silences: &Silences, word: &Word) -> Option<S
     }
 }
 
-/// Stops a joiner in memory whose cluster has lost all members, since none could admit it. It waits
-/// for the other joiners, which would tell its next start of the dead cluster again.
+/// Stops a joining node with the engine `memory` if its cluster has lost all members, since none
+/// could admit it. It waits for the other joiners, which would tell its next start of the dead
+/// cluster again.
 fn end_if_orphaned(base: &Base, overdue: &BTreeSet<NodeId>, word: &Word) -> Result<(), Error> {
     if !base.config.remove_without_majority {
         return Ok(());
@@ -161,6 +164,7 @@ fn end_if_orphaned(base: &Base, overdue: &BTreeSet<NodeId>, word: &Word) -> Resu
             |ring_state: &RingState| ring_state.current.ids().all(|id| gone.contains(&id));
         let is_orphaned = !has_own_records && gossip.ring_state().is_some_and(are_all_gone);
 
+        // An empty value deletes the key. The live nodes that are checked next include this one.
         gossip.set_kv(KEY_ORPHANED, if is_orphaned { "yes" } else { "" })?;
         match gossip
             .live()

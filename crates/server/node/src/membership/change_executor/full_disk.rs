@@ -2,7 +2,9 @@
 //! copies the partitions that it gains.
 //!
 //! A join also moves a few partitions between old members. Those get free space only when the join
-//! has finished, so a member that the change [relieves](gains::is_relieved) must not hold it up:
+//! has finished, so a member that the change [relieves](gains::is_relieved) must not hold it up.
+//! That is one that loses at least as many partitions as it gains, or any member if the change only
+//! adds nodes:
 //!
 //! 1. It does all that needs no space, and then *defers* the partitions that it gains. The others
 //!    go on if each of these keeps a majority, and this node refills them after its cleanup.
@@ -100,7 +102,9 @@ impl ChangeExecutor {
         self.catch_up_with_catalog().await;
         registers::catch_up::with_kept_partitions(&self.registers).await;
 
-        // Sealing a stage refuses the senders that are behind it, here the same as at `Streamed`.
+        // Sealing a stage refuses the senders that are behind it. This node does not reach
+        // `Streamed`, but must refuse the same senders as there: those that do not write to both
+        // rings yet.
         let stage = Stage::Double;
         self.base.cluster.seal(StageMark { change, stage });
         if !planted::is("full-receiver-awaited") {

@@ -2,8 +2,8 @@
 //! disk is old. It skips their stages, and refills what it should have streamed.
 //!
 //! The parent module lists the stages. A *register* is a linearizable key. A *voter* counts in its
-//! quorums, and a *learner* must catch up first. `planted::is` enables a deliberate bug, in tests
-//! only.
+//! quorums, and a *learner* must catch up first. `View::forgotten` has the partitions that await a
+//! refill. `planted::is` enables a deliberate bug, in tests only.
 //!
 //! Invariant: such partitions are marked for a refill before any request sees this node as their
 //! owner.
@@ -62,7 +62,8 @@ impl ChangeExecutor {
             "membership change finished without this node: gained partitions are refilled"
         );
 
-        // An outdated register could bring back a value whose delete the others have forgotten.
+        // Delete the registers that are left from an earlier ownership of these partitions. They
+        // could bring back a value whose delete the others have forgotten.
         let ring = &self.base.cluster.view().current;
         for id in missed.outdated {
             let range = ring.range_of(id);
@@ -78,8 +79,9 @@ impl ChangeExecutor {
         self.begin_refill(&missed.gained)
     }
 
-    /// Returns the last ring whose data this node has, with the next change if it has announced
-    /// that. If that change was aborted, the votes that this node has gained by it lapse.
+    /// Returns the last ring whose data this node has. The change after it is still open in the
+    /// result if this node has announced it. If that change was aborted, the votes that this node
+    /// has gained by it lapse.
     fn last_complete(&self, saved: &RingState, now: &RingState) -> Result<RingState, Error> {
         let mut complete = saved.clone();
         let number = saved.current.number + 1;
@@ -99,7 +101,8 @@ impl ChangeExecutor {
             return Ok(complete);
         }
 
-        // Only `ReadNew` proves by itself that the change was committed.
+        // From `Streamed` on, this node has the data of the next ring. If the catalog lacks that
+        // ring, the change may have been aborted, and only `ReadNew` proves that it was committed.
         let enough = if next.is_some() {
             Stage::Streamed
         } else {
@@ -225,8 +228,8 @@ impl ChangeExecutor {
     }
 }
 
-/// Returns whether the way between these rings has waited for every node, so that one can have
-/// missed it only by going back to an old disk.
+/// Returns whether a node that has missed the way between these rings must run on an old disk. That
+/// is so if the number of replicas differs, since such a change waits for every node.
 fn has_old_disk(from: &RingMembers, to: &RingMembers) -> bool {
     from.replicas != to.replicas
 }

@@ -164,6 +164,8 @@ impl ChangeExecutor {
     /// Takes one step if one is due. Returns whether it did.
     async fn advance(&mut self) -> Result<bool, Error> {
         self.bootstrap_cluster()?;
+        // A new node may have to ask to replace a member: the one that its settings name, or its
+        // *former self*, whose address and name it has.
         inheritance::inherit(&self.base).await?;
         former_selves::follow(&self.base).await?;
         self.review();
@@ -192,10 +194,13 @@ impl ChangeExecutor {
             other => other,
         })?;
 
-        // Only an operator can weigh the node's own writes against deleted keys, by `rejoin`.
+        // After an aborted join, this node's copies become too old to hand over: they could bring
+        // deleted keys back. If it had records before that join, it may also have the only copy of
+        // a write. It then stops as removed, and an operator decides by `rejoin`.
         let too_old = joiner_copies::too_old(&self.base, &self.base.cluster.view())?;
         if let Some(start) = too_old.filter(|start| start.had_records) {
-            // Each automatic rejoin would begin that time anew, so it goes by the last membership.
+            // Each automatic rejoin would make the start of the join recent again. So the time of
+            // the removal counts as unknown then, and the age goes by the last membership.
             let is_automatic = self.base.config.remove_after().is_some();
             let since_ms = if is_automatic { 0 } else { start.at_ms };
             return Err(rejoin::removed(&self.base, since_ms));
@@ -285,6 +290,7 @@ impl ChangeExecutor {
         if let Some(ring_state) = &now.ring_state {
             self.mark_missed_gains(ring_state).await?;
         }
+        // A joining node notes when it began to take copies, so that it can later tell their age.
         if !now.member && now.ring_state != self.saved.ring_state {
             let is_in_change = now
                 .ring_state
@@ -317,10 +323,13 @@ impl ChangeExecutor {
             self.wait_for_disk(error).await?;
         }
 
+        // Tell the other nodes that the cluster is small because it has lost members, and not
+        // because it is new.
         if now.shrunk {
             self.with_gossip(reach::announce_shrunk)?;
         }
         if let Some(ring_state) = &now.ring_state {
+            // Requests may use this ring only now that the partitions without data are marked.
             self.base.cluster.allow_ring(ring_state.current.number);
         }
         self.saved = now;
@@ -424,6 +433,7 @@ impl ChangeExecutor {
                     .is_some_and(|now| self.progress.entered(step, now, &view).is_ok())
             });
         if !entered {
+            // `act_on` sets the stage by which requests are routed.
             self.base.cluster.act_on(self.progress.mark());
             return Ok(true);
         }

@@ -17,8 +17,10 @@ impl ChangeExecutor {
         ring_state: &RingState,
         change: ChangeId,
     ) -> Result<bool, Error> {
-        // Replacements are requested here too: if this node is the proposer, the transfer could
-        // otherwise wait for ever for a dead source.
+        // `request_replacements` requests the removal of dead members that new nodes want to
+        // replace. It is called here too: if this node is the one that proposes changes, the
+        // transfer could otherwise wait for ever for a dead source. `given_up` has the removed
+        // members.
         let given_up = self.base.cluster.given_up();
         let is_full = self.is_disk_full();
         let is_superseded = || {

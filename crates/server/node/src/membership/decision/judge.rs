@@ -156,7 +156,8 @@ impl Judge {
     }
 }
 
-/// Returns whether the change needs a decision, as one with terms does, and has none yet.
+/// Returns whether the change needs a decision, and has none yet. One without `terms` began before
+/// the cluster had switched decisions on, and needs none.
 fn is_undecided(open: &Open, ledger: &Ledger) -> bool {
     open.terms.is_some() && open.decision(ledger).is_none()
 }

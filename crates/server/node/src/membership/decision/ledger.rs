@@ -18,7 +18,7 @@ const WITHDRAWALS_MAX: usize = 1_024;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Ledger {
-    /// Grows with each update, and is the rank of the entry.
+    /// Grows with each update. It is also the rank of the entry, by which a later version wins.
     #[prost(uint64, tag = "1")]
     pub(crate) serial: u64,
     /// The oldest first.

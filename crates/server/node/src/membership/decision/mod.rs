@@ -142,6 +142,7 @@ impl Open {
     }
 
     fn commit(&self, ledger: &mut Ledger) {
+        // Members that this change takes out of the ring need no replacement any more.
         ledger
             .vacant
             .retain(|id| self.change.target.contains(NodeId(*id)));
@@ -154,6 +155,7 @@ impl Open {
             return;
         }
 
+        // The members that the joiners were to replace stay removed, and await another replacement.
         for replaced in self.terms.iter().flat_map(|terms| &terms.replaced) {
             ledger.vacate(NodeId(*replaced));
         }
@@ -214,7 +216,8 @@ pub(super) async fn update(
     within: Duration,
     mut edit: impl FnMut(&mut Ledger),
 ) -> Result<(), AdminError> {
-    // The next ring need not vote before the commit. Its nodes wait for that version of the entry,
+    // Until the commit, the current ring decides alone, so a lost joiner cannot block the abort.
+    // That is safe: the nodes of the next ring wait for the version of the entry with the commit,
     // which includes all earlier ones.
     let is_before_commit = |view: &View| {
         let awaits_commit = |open: Open| {

@@ -56,8 +56,8 @@ pub(super) fn remove_dead_joiners(gossip: &mut Gossip, ledger: &Ledger) {
     }
 }
 
-/// Carries out the withdrawal of this node's request, if there is one. The node may make a new
-/// request while it holds the result.
+/// Carries out the withdrawal of this node's request, if there is one. The result is the lock of
+/// this node's request, under which the caller may make a new one.
 ///
 /// # Errors
 /// [`AdminError::Precondition`] while a change that concerns this node must end first, or the
@@ -80,6 +80,8 @@ pub(crate) async fn apply<'a>(
         super::follow(base, &metadata.catalog);
         let number = gossip.with(|gossip| Some(gossip.ring_state()?.current.number));
         let is_moving = Open::now(base, &metadata.catalog).is_some_and(|open| open.grants(base.me));
+        // The weight and zone to return to are in the ring that the withdrawal names. So this node
+        // must have that ring, and no open change may still carry out its request.
         if number < Some(ring) || is_moving {
             return Err(AdminError::Precondition(
                 "the last request of this node is being cancelled; retry when `dynamokv ring` \

@@ -81,11 +81,13 @@ pub fn restore_on(engine: Arc<dyn Engine>, request: &Restore) -> Result<(), Erro
 
     // The seed serves to draw epochs, and none is drawn here.
     let store = ObjectStore::open(engine, StoreOptions::new(node, request.now_ms))?;
+    // The next start must not mistake the restored files for an unplanned copy of the directory.
     copied_directory::forget(&store)?;
     match request.new_cluster {
         None => {
             check_age(&store, request)?;
-            // To restore the only copies is to accept the loss of later writes.
+            // The node has lost the Paxos votes since the snapshot, and must regain them from the
+            // other replicas. Without any, the restore itself accepts the loss of later writes.
             saved_state::save_disk_loss(&store, !has_only_copies)?;
             saved_state::save_full_refill(&store)?;
         }
@@ -157,6 +159,7 @@ fn move_to_new_cluster(
         ));
     }
 
+    // The new cluster remembers the old id, so that the clients of that cluster may change over.
     predecessor::save(store, ring_state.cluster_id)?;
     ring_state.cluster_id = cluster.get();
     saved_state::save_restored_cluster(store, &ring_state)
