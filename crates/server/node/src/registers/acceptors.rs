@@ -4,7 +4,9 @@
 //!
 //! In a membership change, the next ring is first *filling*: rounds need a majority of it, but its
 //! owners may lack values. Once reads move to it, it is *deciding*, as the current ring is until
-//! writes leave that. Requests carry an [`epoch`], by which owners refuse outdated quorums.
+//! writes leave that. Requests carry an [`epoch`], by which owners refuse outdated quorums. An
+//! owner is *quiet* if it owes an answer and has sent nothing for a few round trips, and *avoided*
+//! while it fails its probes.
 //!
 //! `planted::is` enables a deliberate bug, in tests only.
 
@@ -153,7 +155,8 @@ impl<'a> Acceptors<'a> {
     }
 
     /// Returns whether the partition moves while an old owner is absent. Owners that have restarted
-    /// cannot catch up then, and stay *unproven*, so the move counts them whenever requests would.
+    /// cannot catch up then, and stay *unproven*: their disk may be an old copy. The move counts
+    /// their votes all the same, as requests do unless `require-catch-up` is set.
     pub(super) fn moves_with_unproven(&self) -> bool {
         let Owners {
             deciding, filling, ..
@@ -243,6 +246,7 @@ impl<'a> Acceptors<'a> {
             .await;
 
         let coordinator = &registers.coordinator;
+        // Tell the coordinator how the call went, by which it judges the health of that node.
         match wait {
             // A forwarded command waits behind others of its keyspace, and probes judge its owner
             // meanwhile. Otherwise one keyspace's burst would make that owner count as down for

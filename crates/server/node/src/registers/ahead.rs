@@ -22,12 +22,14 @@ use super::{Registers, forward};
 
 /// Tells the proposer of a key that a write will follow.
 pub(super) fn announce(registers: &Arc<Registers>, key: ObjectKey) {
+    // The first of these nodes would get the write. If there is none, this node proposes itself.
     let to = match forward::proposers(registers, &key).next() {
         Some((node, _)) if node != registers.me => [node],
         _ => return prepare(registers, key),
     };
 
     let view = registers.cluster.view();
+    // The key travels in a batch with the other announcements for that node.
     let add = |key: &[u8]| lists::add(registers, &view, Kind::Ahead, &to, key, Instant::now());
     key.with_encoded(add);
 }

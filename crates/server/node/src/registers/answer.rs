@@ -161,6 +161,8 @@ async fn carry_out(
             let key = ObjectKey::decode(&proposal.key)?;
             registers.prefetch_register(&key).await;
             if !matches!(action, Action::Read(_)) {
+                // A vote that writes waits while the disk takes no writes. A read fails instead if
+                // it would have to wait for such a write.
                 registers.admit_copy().await?;
             } else if registers.would_stall(ring().partition_of(key.token())) {
                 return Err(stalled());
@@ -178,6 +180,9 @@ async fn carry_out(
             // The wait comes first, since the groups of a catch-up all begin at once.
             registers.coordinator.pace().step(0, PAGE_WORK_BYTES).await;
 
+            // If the sender catches up for the next ring, this node must already refuse rounds of
+            // the old ring alone. A later vote could otherwise choose a value that the sender
+            // misses.
             registers.cluster.check_source_of_votes(&fence)?;
             for voter_state in &scan.voter_states {
                 admit(PartitionId(voter_state.partition))?;
@@ -206,6 +211,8 @@ pub(super) fn vote(
     ballot: u64,
 ) -> Result<(Response, Option<WriteSeq>), ReplicaError> {
     let partition = registers.cluster.view().current.partition_of(key.token());
+    // After the loss of its disk, this node gives no vote until it knows whether most owners have
+    // lost theirs too, and in that case until an operator has accepted the loss.
     lost_votes::admit(registers, partition)?;
 
     let usage = |slot: &Slot| Usage::of_values(key, slot.register.value());
@@ -237,7 +244,8 @@ pub(super) fn vote(
         .resized(key, before, usage(&response.slot));
     registers.ballots.see(response.slot.promised);
 
-    // The round of a read accepts the same content again. A wake-up for it would cause the next read.
+    // Wake the watches of the key only if its content has changed. The round of a read accepts the
+    // same content again, and a wake-up for that would cause the next read.
     if content_before != Some(content(&response.slot)) {
         registers.subscribers.changed(key.token());
     }
@@ -262,6 +270,8 @@ pub(super) fn admit_vote(
     key: &ObjectKey,
 ) -> Result<(), ReplicaError> {
     admit(registers, fence, senders_epoch, partition)?;
+    // The key must belong to the present *incarnation* of its keyspace, which a drop or a clear
+    // ends.
     if registers.keyspaces.find(key.keyspace()).0.is_ne() || !registers.keyspaces.is_known() {
         return Err(ReplicaError::Failed(OTHER_INCARNATION.to_owned()));
     }
@@ -277,6 +287,7 @@ fn admit(
 ) -> Result<(), ReplicaError> {
     let view = registers.cluster.view();
     view.fence.admit(&fence, view.required)?;
+    // This node must not lag either: a sender that uses a ring beyond its next one is refused.
     registers.cluster.check_not_behind(&fence)?;
     if senders_epoch < epoch(&view) {
         let required = view.fence.change();

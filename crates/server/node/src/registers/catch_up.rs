@@ -32,7 +32,8 @@ const SUBJECT: &str = "linearizable keys";
 
 /// Catches up whenever the votes of this node do not count in one of its partitions.
 pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
-    // The voter states of many partitions must not use up the free space that deletes need.
+    // A catch-up stores a *voter state* for each partition. Many of these must not use up the free
+    // space that deletes need, so attempts stop when the disk has no room for a tombstone.
     let mut attempts = Attempts::new(Claim::Tombstone, Reserve::Kept);
 
     loop {
@@ -58,6 +59,7 @@ pub(crate) async fn run(registers: &Registers, worker: &Worker) -> Ended {
 /// learner it would need all of those, so one lost disk would stop the keys for good.
 fn enlist(registers: &Registers) -> Result<(), ReplicaError> {
     let losses = registers.acceptor.losses();
+    // A node that has lost its disk may have forgotten votes, and must not pass for a newcomer.
     let may_be_newcomer = registers.keyspaces.serves_linearizable()
         && registers.lost_votes.is_over()
         && !registers.cluster.is_quarantined();
@@ -115,6 +117,8 @@ fn behind_among(
     let is_behind = |id: &PartitionId| {
         let token = view.current.range_of(*id).first;
         let votes = || registers.acceptor.counts(*id).unwrap_or(false);
+        // This node has the partition's other data, and takes its writes, but its votes do not
+        // count.
         view.answers(token) && view.takes_writes(registers.me, token) && !votes()
     };
     let own = registers.cluster.own_partitions.under(view);
@@ -167,6 +171,8 @@ async fn with_changed(
 
         let changed: Vec<PartitionId> = changed.filter(|id| is_wanted(&view, *id)).collect();
         let caught_up = async {
+            // If all old owners of a partition are being removed, first collect the copies that
+            // other nodes have kept.
             salvage::run(registers, &view, &changed).await?;
             attempts.catch_up(registers, &view, changed).await
         };

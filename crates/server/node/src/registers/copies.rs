@@ -94,6 +94,7 @@ impl Copies {
             let keys = page.copies.len();
             let bytes = page.encoded_len();
 
+            // Wait while the disk takes no writes.
             registers.admit_copy().await?;
             let stored = async { self.store(acceptors, page.copies, reserve) };
             registers.blocking.run_as(Duty::Background, stored).await?;

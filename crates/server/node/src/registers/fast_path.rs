@@ -151,7 +151,8 @@ pub(super) async fn read(
         }
     }
 
-    // The memory budget learns the sizes of values from their reads too.
+    // Nothing has changed size. The call only tells the memory budget how large this value is, from
+    // which it predicts the size of replies.
     let usage = Usage::of_values(key, own.register.value());
     registers.metadata.quotas.resized(key, usage, usage);
     Ok(Found {
@@ -285,6 +286,7 @@ async fn vote_on_all<'a>(
     phase: Phase,
     proposals: impl IntoIterator<Item = (&'a ObjectKey, Proposal)>,
 ) -> Result<Vec<u64>, ReplicaError> {
+    // Wait while the disk takes no writes.
     registers.admit_copy().await?;
 
     let mut last_write = None;
@@ -327,6 +329,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn cached_vote(&self, key: &ObjectKey) -> Poll<Option<StoredVote>> {
+        // A read must not wait for a write that hangs on the disk, so this node gives no vote then.
         if self.registers.would_stall(self.partition(key)) {
             return Poll::Ready(None);
         }

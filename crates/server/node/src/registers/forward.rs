@@ -34,7 +34,8 @@ use super::message::{Compare, Digests, Subject, Submit, Submitted};
 use super::queue::{self, Decided, Role};
 use crate::base::relayed::reported;
 
-/// Longer than any wait for a quiet owner.
+/// Longer than it takes to find an owner *quiet*, which means that it owes an answer, and has sent
+/// nothing for a few of its usual round trips.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Submits a command to the first owner of its key that can decide it, or else to this node.
@@ -176,8 +177,9 @@ fn rotated(owners: &[NodeId], token: Token) -> impl Iterator<Item = &NodeId> {
     first.iter().chain(last)
 }
 
-/// Returns whether the commands of a key with these owners avoid `node`. If most owners are
-/// impaired, another one would be no faster, and two proposers would interrupt each other.
+/// Returns whether the commands of a key with these owners avoid `node`, because it is quiet or
+/// fails its probes. If most owners are impaired, another one would be no faster, and two proposers
+/// would interrupt each other.
 fn is_skipped(registers: &Registers, owners: &[NodeId], node: NodeId) -> bool {
     let breakers = &registers.cluster.breakers;
     let is_impaired = |owner: &&NodeId| breakers.health(**owner) == PeerHealth::Impaired;
@@ -198,6 +200,7 @@ async fn pass_on(
     deadline: Instant,
 ) -> Result<Decided, Error> {
     let left = deadline.saturating_duration_since(Instant::now());
+    // The owner gets a shorter timeout, so that its response can still arrive in time.
     let timeout_us = less_response_time(left).as_micros() as u64;
     if timeout_us == 0 {
         return Err(Error::TooLate);
@@ -225,6 +228,7 @@ async fn pass_on(
         _ => Error::Interrupted,
     })?;
 
+    // A node that is suspected gets a probe, and stays in use until it fails that.
     if let Some(failure) = submitted.failure {
         registers.cluster.suspect(to);
         return Err(reported(to, failure));

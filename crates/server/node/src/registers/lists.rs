@@ -36,7 +36,8 @@ const BUFFER_BYTES: usize = 4 << 10;
 /// An owner that has failed or was slow gets no list for so long. It may be of an earlier release.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Reads have lists of their own, since they wait for no sync.
+/// Reads have lists of their own, since they wait for no sync. `Ahead` announces the keys that a
+/// Redis pipeline is about to write, and gets no digests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Reads,
@@ -182,6 +183,8 @@ async fn send(registers: Arc<Registers>, to: NodeId, kind: Kind, list: Arc<List>
     let acceptors = Acceptors::without_owners(&registers, Arc::clone(&list.view));
     let mut asked = pin!(acceptors.peer_request::<Digests>(to, subject, slow_at + PAUSE));
 
+    // Most answers arrive before the first check. Only after it does this task watch whether the
+    // owner is *quiet*: it has sent nothing for a few of its usual round trips.
     let check_at = slow_at.min(registers.coordinator.first_check(now));
     let mut answered = timeout_at(check_at, &mut asked).await;
     if answered.is_err() {
@@ -220,6 +223,7 @@ async fn release_if_quiet(
     };
     coordinator.until_quiet(to, wait, asked).await;
 
+    // Asking a further owner is a *hedge*, of which only so many are allowed in a given time.
     if kind == Kind::Reads && coordinator.silences().take_hedge(Instant::now().into_std()) {
         // Only this task sets them.
         let _ = list.digests.set(Vec::new());

@@ -24,6 +24,7 @@ pub(crate) fn own_copy(registers: &Registers, key: &ObjectKey) -> Result<Replica
         register if register.version == 0 => State::new(),
         register => content_of(register).into_state(),
     };
+    // The mark would mean that this node holds the key as a hint, which a register never is.
     let marked = false;
     Ok(ReplicaState { state, marked })
 }
@@ -66,7 +67,8 @@ pub(crate) async fn release_unowned_slowly(
         if registers.store.has_registers(view.current.range_of(id))? {
             registers.coordinator.pace().step(0, RELEASE_BYTES).await;
 
-            // A release counts as a loss, which would void a catch-up that is under way.
+            // Wait for a catch-up that is under way: a release counts as a loss of votes, which
+            // would make it fail.
             let _alone = registers.catching_up.lock().await;
             if is_outdated() {
                 return Ok(true);

@@ -118,6 +118,7 @@ fn is_learner(registers: &Registers, view: &View, id: PartitionId) -> bool {
 
 /// Takes the steps that are due. O(1) without a loss.
 pub(super) async fn review(registers: &Registers) -> Result<(), Error> {
+    // Counts how often this node has become a learner. It is compared again at the end.
     let demotions = registers.acceptor.losses();
     let view = registers.cluster.view();
     if registers.lost_votes.is_over() || view.fence.cluster == 0 {

@@ -119,6 +119,8 @@ impl Registers {
         let process = ballots.random() ^ base.me.0 ^ now_ms.rotate_left(24);
 
         let acceptor = Acceptor::open(Arc::clone(store))?;
+        // A damaged record is usually deleted, and fetched from the other owners. Without any, it
+        // stays, so that its reads fail.
         acceptor.keep_damaged(lost::has_only_copies(&base.cluster.view()));
 
         Ok(Self {

@@ -69,6 +69,8 @@ impl Runner {
     fn at(registers: &Registers, keyspace: KeyspaceSettings, now: &Now) -> Self {
         let config = &registers.config;
         let mut context = Context::at(now.ms);
+        // The true time lies within these bounds. The program takes the lower one as certainly
+        // past, and counts from the upper one, so that no key expires early.
         context.past_ms = now.bounds_ms.map_or(0, |(earliest_ms, _)| earliest_ms);
         context.now_ms = now.bounds_ms.map_or(now.ms, |(_, latest_ms)| latest_ms);
 
@@ -235,8 +237,10 @@ pub(crate) async fn write(
     options: Options,
 ) -> Result<ProgramReply, Error> {
     let (deadline, _permit) = registers.coordinator.reserve(options.timeout)?;
+    // A write needs at least as many members as a majority of N.
     check_copies(registers)?;
 
+    // This is no write: a pipeline only announces one, so that phase 1 of Paxos can run ahead.
     if program == Program::ANNOUNCEMENT && registers.has_format_11() {
         ahead::announce(registers, key.clone());
         let answer = Bytes::new();
@@ -256,6 +260,8 @@ pub(crate) async fn write(
     let id = |slot: &Bytes| xxh3_64_with_seed(slot, hash);
     let slot = attempt.key().filter(|_| !planted::is("program-repeated"));
     let decided = decide(registers, key, command, slot, id, deadline).await;
+    // If all copies of the key are damaged, a first attempt is refused. A retry is not, since an
+    // earlier attempt may have been applied.
     let decided = match attempt.repeated {
         true => decided?,
         false => decided.map_err(lost::refusal)?,

@@ -101,8 +101,10 @@ async fn compare(mut scan: Scan<'_>, reserve: Reserve) -> Result<(), ReplicaErro
                     registers.acceptor.raise_floor(partition, listed.promised)?;
                 }
             } else if !page.agree(slots) {
-                // A round for a value that this node has would serve only the owners that lag. One
-                // with a full disk would lag again afterwards, while each attempt takes space.
+                // The ballots are *settled* if a quorum has them, and no owner has a higher one. A
+                // learner copies such a value. If this node has it already, a round would serve
+                // only the owners that lag: one with a full disk would lag again afterwards, while
+                // each attempt takes space. All other keys get a round.
                 let settled = page.settled(slots, partition, &scan.acceptors.owners);
                 let expected = match settled {
                     Some(slot) if slot == ballots_at(registers.me, slots) => continue,

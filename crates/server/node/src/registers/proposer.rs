@@ -15,6 +15,10 @@
 //! proposes for the callers in its zone while no other node does; see `forward`. `planted::is`
 //! enables a deliberate bug, in tests only.
 //!
+//! The *fast path* batches the messages of a phase with those of other keys, and succeeds only if a
+//! majority answers alike. An owner is *quiet* if it owes an answer, and has sent nothing for a few
+//! of its usual round trips. A *hedge* is to go on without such an owner.
+//!
 //! Invariant: every outcome, a refusal too, rests on a value that was chosen, and was the latest at
 //! some time after the command arrived. A value that only a minority has accepted may yet be lost.
 
@@ -211,6 +215,7 @@ impl<'a> Proposer<'a> {
     ) -> Result<Vec<QueuedOutcome>, Error> {
         let mut promise = self.turn(queue).await?;
         let key = self.key;
+        // Keyspaces take turns on the threads of the runtime, so that one cannot delay all others.
         let time_slice = || registers.slices.ready(key.keyspace().as_str());
 
         loop {
@@ -253,8 +258,9 @@ impl<'a> Proposer<'a> {
             if let Some(prepared) = prepared {
                 let found = prepared.found.register.clone();
 
-                // Phase 1 may have found a ttl. The commands that stay use its ballot, or a steady
-                // flow of declined ones would starve them.
+                // Phase 1 may have found a value with a ttl, which the near owner must leave to the
+                // first owner. The commands that are not declined go on with this ballot, or a
+                // steady flow of declined ones would starve them.
                 if queue.may_decline() && queue.would_lease(registers, key, found.clone()) {
                     queue.decline(registers.me);
                     if !queue.has_commands() {
@@ -370,7 +376,8 @@ impl<'a> Proposer<'a> {
     async fn rewrite_in_rounds(&mut self, goal: Goal) -> Result<Option<Promise>, Error> {
         // A ballot above all that this node has seen so far; see `Goal::CaughtUp`.
         let unseen = self.acceptors.registers.ballots.next();
-        // On a thin link the deadline is far off, for the sake of one slow attempt.
+        // On a link with little bandwidth the deadline is far off, so that one slow attempt can
+        // finish. Retries must end sooner.
         let retries_end = Instant::now() + super::scan::TIMEOUT;
         loop {
             let began = Instant::now();
@@ -470,6 +477,7 @@ impl<'a> Proposer<'a> {
 
     /// Phase 1 on the fast path. It succeeds only if a majority has the value of this node.
     async fn prepare_own(&mut self, registers: &Arc<Registers>, own: Slot) -> Option<Prepared> {
+        // Until the switch `format-11` is on, members may run release 0.1.1.
         if !registers.has_format_11() {
             return None;
         }
@@ -477,6 +485,8 @@ impl<'a> Proposer<'a> {
         registers.ballots.see(own.promised);
         let ballot = registers.ballots.next();
         let mut proposal = self.proposal(ballot, Register::default());
+        // The owners compare their value with this node's by its ballot and its *horizon*, the
+        // version above which it remembers all writes.
         proposal.base = own.accepted;
         proposal.register.horizon = own.register.horizon;
 
@@ -506,8 +516,8 @@ impl<'a> Proposer<'a> {
         Some(self.promise(ballot, register.next_ballot(ballot)))
     }
 
-    /// As [`accept`](Self::accept) by a quorum: as splices of what phase 1 has found if they are
-    /// worth it, and else on the fast path if that decides it.
+    /// As [`accept`](Self::accept) by a quorum. If that is worth it, it sends only *splices*: the
+    /// byte ranges that differ from what phase 1 has found. Otherwise it tries the fast path first.
     async fn accept_soon(
         &mut self,
         registers: &Arc<Registers>,
@@ -606,8 +616,9 @@ impl<'a> Proposer<'a> {
                 .flatten();
 
             // Wait for the next response. A slow owner is waited for only if there is no other way
-            // on: enough votes, a new attempt after being outbid, or further owners to ask.
-            // The last two ways are also open beside quiet owners. Trust in unproven voters is not.
+            // on: enough votes, a new attempt after being outbid, or further owners to ask. The
+            // last two ways are taken as soon as the silent owners are quiet. Unproven voters are
+            // trusted only after the whole wait for a slow owner.
             let wait = request
                 .wait()
                 .filter(|_| tally.is_outbid || !unasked.is_empty());

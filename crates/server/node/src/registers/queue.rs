@@ -357,7 +357,8 @@ impl Queue {
         let is_in_doubt = |waiter: &Waiter| is_near(waiter) && waiter.queued.proposed.is_some();
         state.fail(is_in_doubt, &Error::Interrupted);
 
-        // A failure would make the caller suspect this node.
+        // The other commands get the verdict `Unsupported`, on which their callers try the next
+        // owner. A failure would make them suspect the health of this node.
         let mut outcome = Outcome::default();
         outcome.set_verdict(Verdict::Unsupported);
         let declined = state.waiting.iter().filter(|waiter| is_near(waiter));

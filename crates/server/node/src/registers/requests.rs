@@ -86,7 +86,8 @@ pub(super) async fn read(
         return Ok(found);
     }
 
-    // The owners usually differ because of a write, which should not be interrupted.
+    // The owners usually differ because of a write. So the read goes to the key's proposer, since a
+    // round of this node would interrupt that write.
     Box::pin(read_in_round(registers, key, deadline)).await
 }
 
@@ -151,7 +152,8 @@ pub(crate) async fn put(registers: &Arc<Registers>, write: WriteCall) -> Result<
     let slot = request.idempotency_key.clone();
     let decided = decide(registers, &request.key, command, slot, id, deadline).await;
     let decided = match write.repeated {
-        // A lost register has lost its receipts too, so it cannot refuse the earlier attempts.
+        // If all copies of the register are damaged, a first attempt is refused. A retry is not:
+        // the receipts are lost too, so an earlier attempt may have been applied.
         true => decided?,
         false => decided.map_err(lost::refusal)?,
     };
@@ -185,6 +187,7 @@ pub(super) fn command(call: Call, repeated: bool, age: Option<Duration>, now: &N
         None => now.window_ms / 2 * u64::from(repeated),
     };
     let earliest_ms = now.bounds_ms.map_or(0, |(earliest_ms, _)| earliest_ms);
+    // No attempt at this write was sent before this time.
     command.first_ms = earliest_ms.saturating_sub(age_ms);
     command
 }

@@ -151,6 +151,7 @@ fn take(registers: &Registers, view: &View, copy: &KeptCopy) -> Result<(), Repli
     let id = view.current.partition_of(key.token());
 
     // A voter has caught up with the owners before their removal, and may have forgotten a delete.
+    // `has_ended` means that the key's keyspace was dropped or cleared since.
     if has_ended(registers, &key) || registers.acceptor.is_voter(id)? {
         return Ok(());
     }

@@ -95,6 +95,8 @@ async fn rewrite(
         let written = proposer.rewrite(goal).await;
         written.map_err(|error| (error, began.elapsed()))
     };
+    // If the attempt fails while bytes still move, as on a slow link, it runs once more for as long
+    // as they do.
     registers.run_until_stalled(TIMEOUT, attempt).await
 }
 
@@ -186,7 +188,8 @@ impl<'a> Scan<'a> {
             }
         }
 
-        // This node comes last. Once it has the others' floors, no forgotten value can arrive.
+        // This node lists its keys last, when it has the floors of the others. It then refuses any
+        // late proposal for a key that they have deleted and forgotten.
         responses.push(self.ask(me, &after).await?);
         if !(0..self.voter_states.len()).all(|index| self.is_quorum(&responses, index)) {
             let mut silent = self.acceptors.owners.nodes();
@@ -259,7 +262,8 @@ impl<'a> Scan<'a> {
                 return Ok(());
             };
 
-            // On a thin link, the proposer that has outbid this one needs as long for its round.
+            // On a link with little bandwidth, the proposer that has outbid this one needs as long
+            // for its round.
             if took > TIMEOUT * 2 {
                 sleep(took.min(BACK_OFF_MAX)).await;
             }

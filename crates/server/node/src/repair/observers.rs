@@ -37,7 +37,8 @@ impl Observer for Observers {
     fn changed(&self, change: &Change) {
         self.trees.changed(change);
 
-        // The read of a watcher would repair a collected tombstone from the replica that drops it last.
+        // Watches are not woken when a record is dropped, as a collected tombstone is. Their read
+        // would repair the tombstone back from a replica that has not dropped it yet.
         if change.new.is_some() {
             self.subscribers.changed(change.token);
         }
@@ -53,6 +54,7 @@ impl Observer for Observers {
 
     fn resized_from(&self, key: &ObjectKey, before: Usage, after: Usage) {
         self.quotas.resized(key, before, after);
+        // A keyspace that gets data under an unknown name is then created.
         if after.keys > before.keys {
             self.keyspaces.note_data(key.keyspace());
         }

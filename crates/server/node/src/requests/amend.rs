@@ -4,7 +4,8 @@
 //! It serves a put or delete that replaces all present values, a put that keeps the present TTL,
 //! and a *touch*, which gives the present value a new TTL.
 //!
-//! `Degrade` says whether a read may go on with too few replicas (*owners*).
+//! `Degrade` says whether a read may go on with too few replicas (*owners*), and so be *degraded*.
+//! A key is *lost* if all its copies are damaged.
 
 use std::time::Duration;
 
@@ -74,6 +75,7 @@ pub(super) async fn object(
 
     let reply = match kind {
         WriteKind::KeepTtl { creates, .. } => {
+            // A key without a value may be a counter, set or map, which a put must not write to.
             if lives_until(&found.state) == 0 {
                 other_data::check_write(core, keyspace, &request, write_options).await?;
             }
@@ -145,10 +147,13 @@ async fn replace(
         }
         Ok(found) => {
             request.context.merge(found.state.context());
+            // A key without a value may have other data, such as a set, which refuses this write.
             if !found.is_degraded() && !other_data::has_value(core, &found.state) {
                 other_data::check_write(core, keyspace, &request, write_options).await?;
             }
 
+            // The delete has found nothing. It is written only if it may have another attempt: it
+            // is a retry, or its caller has chosen the idempotency key, and so may send it again.
             if request.value.is_none() && request.context.is_empty() {
                 let is_named = request
                     .idempotency_key
@@ -157,7 +162,8 @@ async fn replace(
                 if !write_options.repeated && !is_named {
                     return Ok(in_full(unwritten(&found)));
                 }
-                // Without the mark of this request, its other attempt would delete the next value.
+                // Without a record of this request, its other attempt would delete the next value.
+                // A delete needs a context, and this one covers no value.
                 request.context = lost::context(core.me);
             }
             found.is_degraded()

@@ -41,7 +41,8 @@ pub(super) fn serve<'a>(
         gate,
         caller,
         now: Instant::now(),
-        // Before the view, since the end of the quarantine may bring the first one with this node.
+        // In *quarantine*, a node that has just started serves no requests. This is read before the
+        // view, since the end of the quarantine may bring the first view that has this node.
         is_starting: core.cluster.is_quarantined(),
         view: core.cluster.view(),
         gets: RequestGroup::new(),
@@ -103,8 +104,9 @@ impl<'a> Dispatcher<'a> {
             return;
         }
 
-        // Some requests are for the node or a keyspace, and not for a key. They do not go through
-        // `parse`.
+        // Some requests are for the node or a keyspace, and not for a key: a health probe, the
+        // creation of a keyspace, the announcement of a gateway's Redis databases, and a Redis
+        // command without a key. They do not go through `parse`.
         let authorized = self.caller.authorize(&request);
         if authorized.is_ok()
             && let Some(probe) = Probe::of(&request)
@@ -176,6 +178,7 @@ impl<'a> Dispatcher<'a> {
     fn start(&mut self, admitted: Admitted<'a>, pending: PendingReply, further: usize) {
         let gate = self.gate;
         let core = &gate.core;
+        // A *plain* request needs nothing but the coordinator, and so can join a batch.
         let is_plain = admitted.is_plain();
         let keyspace = admitted.keyspace;
 
@@ -247,6 +250,7 @@ impl PendingReply {
     /// Turns the reply into the client's outcome, and counts the request.
     pub(super) fn close(self, gate: &Gate, reply: Result<Reply, Error>) -> (usize, Outcome) {
         let mut outcome = reply.map(|reply| self.responder.respond(reply));
+        // Such a client needs this node's clock, for the deadlines of its later writes.
         if (self.last_writer || self.has_deadline)
             && let Ok(response) = &mut outcome
         {

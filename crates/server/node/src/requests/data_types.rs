@@ -34,7 +34,8 @@ pub(super) struct Search {
     pub(super) lifetime: Lifetime,
     /// Whether the key has expired, and no write has begun the next lifetime.
     pub(super) has_ended: bool,
-    /// Whether the lifetime is unknown, so that it may override the stamps of a counter.
+    /// Whether the stamps of a counter are ignored, since the lifetime is unknown and may override
+    /// them.
     pub(super) ignores_stamps: bool,
     pub(super) types: BTreeSet<DataType>,
     /// An item of the type that was found last.
@@ -64,6 +65,7 @@ impl Search {
         };
 
         loop {
+            // An item whose copies are all damaged (*lost*) is listed, and does not fail the page.
             let scope = Scope::Elements(OnLoss::List);
             let read = items::page(core, request.clone(), keyspace, Degrade::IfInformed, scope);
             let read = Box::pin(read).await?;

@@ -61,7 +61,8 @@ async fn step(
     };
 
     let view = base.cluster.view();
-    // Entries of keys that this node does not own may be left from a time when it did.
+    // The index of expiry times may have entries left from partitions that this node has given
+    // away. These are asked for too, since the store deletes an entry that it finds outdated.
     let is_wanted = |token, expired_ms| {
         is_turn(&view, token, now_ms - expired_ms) || !view.stores(view.me, token)
     };
@@ -70,7 +71,8 @@ async fn step(
         .expired(now_ms, from.as_ref(), PAGE_ITEMS, is_wanted)?;
     *after = next;
     due.retain(|expired| is_turn(&view, expired.key.token(), now_ms - expired.expires_ms));
-    // Late keys take no deletes, and must not slow the worker down as failures do.
+    // Skip keys from an earlier life of their keyspace, such as those that were set aside at its
+    // creation. They take no deletes, and must not slow the worker down as failures do.
     due.retain(|expired| !base.keyspaces.is_superseded(expired.key.keyspace()));
     let overdue = due
         .first()
@@ -112,6 +114,8 @@ async fn delete(base: &Base, key: ObjectKey, now_ms: u64, worker: &Worker) -> bo
         return false;
     };
 
+    // Where the last writer wins, the tombstone takes the time of the deleted values, so that it
+    // hides no later write.
     let write_options = keyspaces::in_place(&state, &request.context);
     let deleted = base.coordinator.write(request, write_options).await;
     deleted.inspect_err(|error| worker.note(error)).is_ok()
@@ -126,7 +130,8 @@ pub(crate) fn tombstone(
     state: &State,
     context: CausalContext,
 ) -> Result<PutRequest, Error> {
-    // The additions that an expired element has counted or replaced stay removed.
+    // In a counter, set or map, the tombstone records the additions of the siblings that it
+    // replaces as removed. Otherwise an old copy could make them count again.
     let gone = state.values().filter(|(dot, _)| context.covers(dot));
     let content_type = match crdt::is_element(&key) {
         true => crdt::replacing(None, gone.map(|(_, value)| value))?,

@@ -33,6 +33,8 @@ pub(crate) async fn answer(
     // open change asks only about obsolete tombstones.
     let (_guard, view) = gc.coordinator.begin();
     view.fence.admit(&fence, view.required)?;
+    // The fence of a collector that knows of no open change has the number of its ring in both
+    // places.
     let misses_change = view.next.is_some() && fence.change() == fence.number;
     if view.fence != fence || misses_change {
         return Err(Refusal::StaleRing {
@@ -54,6 +56,7 @@ pub(crate) async fn answer(
 
         // A fallback may have missed writes, and cannot hand its copy over to an absent owner.
         let may_go = |state: &State, of_state: StateHash| {
+            // `lives_until` is 0 for a state that has only tombstones.
             let is_tombstone = of_state == *hash && lives_until(state) == 0;
             let schedule = schedule.as_ref().filter(|_| !owned);
             is_tombstone || schedule.is_some_and(|schedule| schedule.is_obsolete(key, state))

@@ -223,6 +223,7 @@ impl Collector<'_> {
             self.presence = presence;
         }
 
+        // After a start, the store counts its tombstones for the metrics, a page in each step.
         let counted = gc.store.count_tombstones(PAGE_ITEMS);
         let is_counting = counted
             .inspect_err(|error| self.worker.note(error))
@@ -362,7 +363,8 @@ impl Collector<'_> {
             step
         };
 
-        // While all members are there, fallbacks lose their copies by delivering them.
+        // While all members are there, only the owners are told to delete: fallbacks lose their
+        // copies by delivering them.
         let mut nodes = self.presence.live.clone();
         if step == CollectStep::Drop && self.presence.is_complete() {
             let owners = self.view.current.owners(token);

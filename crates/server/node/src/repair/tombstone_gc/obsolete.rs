@@ -11,8 +11,9 @@ use dynamokv_api::KeyspaceSettings;
 use dynamokv_storage::planted;
 use dynamokv_storage::{State, lives_until};
 
-/// Returns whether the record also beats earlier values that its writers have not seen. A cut
-/// outlasts the setting, and the setting applies to records from before it too.
+/// Returns whether the record also beats earlier values that its writers have not seen. Either sign
+/// is enough: a cut stays after last-writer-wins is switched off, and that setting also applies to
+/// records that were written before it.
 pub(super) fn hides_unseen(state: &State, keyspace: &KeyspaceSettings) -> bool {
     let hides = keyspace.last_writer || state.context().cut().is_some();
     hides && !planted::is("unseen-values-ignored")
@@ -29,13 +30,16 @@ pub(super) fn expired_by_ms(state: &State, keyspace: &KeyspaceSettings) -> Optio
     let ttl_max_s = keyspace.ttl_max_s.filter(|_| !keyspace.pending);
     let after_ttl_max = |ms: u64| ms.checked_add(ttl_max_s?.get().checked_mul(1_000)?);
 
+    // The context knows the latest expiry of all writes that it has seen, also of replaced ones,
+    // unless one of them has none or did not record it.
     match context.expires_by_ms() {
         Some(mark_ms) if !hides_unseen(state, keyspace) => Some(mark_ms),
         // The context knows nothing of unseen values, so only `ttl-max` bounds their expiry.
         Some(mark_ms) => Some(mark_ms.max(after_ttl_max(written_ms)?)),
         // A touch keeps the time of its value, so only its expiry shows how late it may have been.
         None if context.cut().is_none() => after_ttl_max(written_ms.max(lives_until(state))),
-        // With a cut, the tombstone of an expired value keeps that time too.
+        // With a cut, the tombstone of an expired value keeps that time too, and has no expiry that
+        // would show a touch.
         None => None,
     }
 }

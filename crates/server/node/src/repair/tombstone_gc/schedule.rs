@@ -86,7 +86,8 @@ impl Schedule<'_> {
         state: &State,
         has_majorities: bool,
     ) -> Needs {
-        // Without these majorities, the absent members can keep a hidden value alive by touches.
+        // Under last-writer-wins, a tombstone also hides values that it has not seen. Without these
+        // majorities, the absent members can keep such a value alive by giving it a new TTL.
         let may_be_renewed =
             !has_majorities && hides_unseen(state, &self.keyspaces.get(key.keyspace()));
         let obsolete_in = self.obsolete_in(key, state).filter(|_| !may_be_renewed);

@@ -4,8 +4,9 @@
 //! read checks each addition and gives its reply; the coordinator of the write counts the sum. All
 //! callers drive the batch, so it goes on if some of them leave.
 //!
-//! A batch waits for its *turn*, the lock of its element at this node (see `locks`). `planted::is`
-//! enables a deliberate bug, in tests only.
+//! A batch waits for its *turn*, the lock of its element at this node (see `locks`). A Redis
+//! *string* is stored as the bytes of a counter. `planted::is` enables a deliberate bug, in tests
+//! only.
 //!
 //! Invariant: a caller is told "not applied" only if its amount is in no write.
 
@@ -304,6 +305,7 @@ impl CrdtRequest<'_> {
             if seen.content.bytes.is_some() {
                 return Err(Error::NotANumber);
             }
+            // If a `SET` has stored its expiry and not yet its string, that expiry must stay.
             self.await_string(&seen);
         }
         Ok(seen)
@@ -317,7 +319,8 @@ impl CrdtRequest<'_> {
         sum: i64,
         deadline_ms: Option<u64>,
     ) -> Result<(), Error> {
-        // A coordinator of 0.1.1 would count on from the totals that have expired.
+        // While members may run release 0.1.1, the expired siblings are removed first: such a
+        // coordinator would add to their totals, as if the key had not expired.
         let removes = !self.dates_lives() || planted::is("expired-totals-removed");
         if let Some(stored) = seen.expired.filter(|_| removes) {
             let expired = vec![(seen.key.clone(), *stored)];
@@ -326,6 +329,7 @@ impl CrdtRequest<'_> {
         }
         self.renew().await?;
 
+        // The addition carries in its content type what it knows of the key's expiry.
         let content_type = self.stamp_of_addition(kind, &seen.state)?;
         let write = PutRequest {
             key: seen.key,

@@ -39,6 +39,7 @@ impl Removal<'_> {
             limit: AT_ONCE,
             options: self.read,
         };
+        // An element whose copies are all damaged is listed as empty, and does not fail the page.
         let scope = Scope::Elements(OnLoss::List);
         let read = items::page(
             self.core,
@@ -56,6 +57,7 @@ impl Removal<'_> {
     /// Removes the hidden siblings of these elements, as one batch.
     pub(super) async fn remove(&self, elements: Vec<(ObjectKey, State)>) -> Result<(), Error> {
         let mut options = self.read;
+        // Wait while the disk takes no writes.
         self.core.admit_write(&mut options).await?;
 
         let mut writes = Vec::new();

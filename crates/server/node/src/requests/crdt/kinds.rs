@@ -8,7 +8,8 @@
 //! element), and last a *scan* of the key at a quorum.
 //!
 //! The *lifetime* of a key has its *end*, when it expires, and its *start*, before which all
-//! elements have expired. A *plain value* is an ordinary value under the same key.
+//! elements have expired. A *plain value* is an ordinary value under the same key. A Redis *string*
+//! is stored as the bytes of a counter.
 
 use bytes::Bytes;
 use dynamokv_api::crdt::Kind;
@@ -90,7 +91,9 @@ impl CrdtRequest<'_> {
             return Ok(());
         }
 
-        // A scan beside the read knew no start. It may also have missed the elements of a new end.
+        // A scan that ran at the same time as the read did not know the lifetime, and may have
+        // counted expired elements. It may also have missed the elements that were written with a
+        // new end. In these cases the key is scanned again.
         let hides_none = self.lifetime.current.start_ms == 0;
         let holds = |it: &Scan| !needs_quorum && (hides_none || it.search.types.is_empty());
         let scan = match self.evidence.scan.take() {
@@ -106,7 +109,8 @@ impl CrdtRequest<'_> {
         let other = match found.first() {
             Some(Kind::Counter) if !found.contains(&kind) && has_text(&scan.search) => "string",
             Some(other) if !found.contains(&kind) => other.name(),
-            // Its writer would expect a counter to go on from the plain number.
+            // A plain value is refused too: the writer would expect a counter to go on from its
+            // number.
             None if scan.has_plain_value => "plain value",
             _ => return Ok(()),
         };
@@ -122,6 +126,7 @@ impl CrdtRequest<'_> {
         }
 
         let is_unknown = self.own_element(kind).await.is_none();
+        // The sample of a counter only records that its key is not new, for the next request.
         if kind == Kind::Counter
             && let Ok(counter) = self.key_of(kind, &Bytes::new())
         {
@@ -165,6 +170,7 @@ impl CrdtRequest<'_> {
     /// Scans the key in the round trip of the read before a write.
     pub(super) async fn scan_during<T>(&mut self, kind: Kind, read: impl Future<Output = T>) -> T {
         let (replies, scan) = join(read, self.scan(kind, true)).await;
+        // A scan that has failed is not repeated, and the write goes on unchecked.
         self.has_checked_kind |= scan.is_none();
         self.evidence.scan = scan;
         replies

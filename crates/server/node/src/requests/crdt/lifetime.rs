@@ -8,6 +8,9 @@
 //! A Redis *string* is stored as the bytes of a counter, and a *save* sets one that must exist.
 //! Strings and additions carry a *stamp* with the end that the key had when they were written.
 //!
+//! A read is *degraded* if it has reached too few copies. The clock is `Unheard` until this node
+//! has compared it with that of another member.
+//!
 //! Invariant: a write changes the lifetime before its elements, and is timed within that lifetime.
 //! So its elements expire with the key, and never by an earlier expiry. It removes nothing that has
 //! expired, since a node out of its reach may have extended the key.
@@ -108,7 +111,8 @@ impl CrdtRequest<'_> {
             Box::pin(self.join_extensions(&mut state)).await?;
             self.judge(&state)?;
 
-            // No clock decides alone that a key has ended. The write goes on as if it had read no lifetime.
+            // A clock that was compared with no other must not decide that a key has ended. The
+            // write goes on as if it had read no lifetime.
             if self.lifetime.has_ended && self.core.clock.read().basis == Basis::Unheard {
                 state = State::new();
                 self.judge(&state)?;
@@ -128,8 +132,9 @@ impl CrdtRequest<'_> {
         Ok(())
     }
 
-    /// Returns whether the key has expired, and so has no elements. The lifetime of a string proves
-    /// that only until a sweep can have deleted it: an old copy may return in a later life.
+    /// Returns whether the key has expired, and so has no elements. For a string, that is certain
+    /// only shortly after its expiry. Later, the sweep of expired keys may have deleted the
+    /// lifetime, and this may be an old copy of it, while the key is in use again.
     pub(super) fn is_known_empty(&self) -> bool {
         let ended = self.lifetime.current;
         let unswept_ms = self.core.config.operations_ended_after().as_millis() as u64;
@@ -144,7 +149,8 @@ impl CrdtRequest<'_> {
         state: &State,
         purpose: Purpose,
     ) -> Result<(), Error> {
-        // A write stores the start that it finds, so it must have read the lifetime, and know the time.
+        // A stamp can show that the key has expired, and a write would store that as a new start.
+        // So a write heeds stamps only if its reads were not degraded, and the clock was compared.
         let clock = &self.core.clock;
         if purpose != Purpose::Answer && self.response.degraded {
             return Ok(());
@@ -189,7 +195,8 @@ impl CrdtRequest<'_> {
         Ok(stamp.of_addition(seen)?)
     }
 
-    /// Returns whether all members heed the times at which the lives of a key have begun.
+    /// Returns whether all members heed the times at which the lives of a key have begun. Those of
+    /// release 0.1.1 do not.
     pub(super) fn dates_lives(&self) -> bool {
         self.core.has_format_11()
     }
@@ -199,7 +206,9 @@ impl CrdtRequest<'_> {
         let before = self.lifetime.current;
         let mut after = before.ending(end);
 
-        // A time that is too late would hide a key that this write has extended just in time.
+        // A key that gets its first end records since when it is known to be in this life. That
+        // takes the earliest possible time: a later one would hide a key that this write has
+        // extended just in time.
         if before.end == End::Unset && end != End::Unset && self.dates_lives() {
             let clock = self.core.clock.read();
             if clock.basis != Basis::Unheard {
@@ -275,7 +284,9 @@ impl CrdtRequest<'_> {
         self.lifetime.is_vacant = false;
         let mut renewed = self.ending(end);
 
-        // Without a grace time, an old copy of the lifetime could come back and end what must stay.
+        // A *brief* lifetime is stored so that its tombstones need no grace time. If the key now
+        // has no end, it is written again as not brief: an old copy of the lifetime could otherwise
+        // come back, and end what must stay.
         let read = self.lifetime.state.as_ref();
         let lacks_grace = renewed.expires_ms().is_none()
             && read.is_some_and(|state| state.context().expires_by_ms().is_some());
@@ -303,7 +314,8 @@ impl CrdtRequest<'_> {
         }
     }
 
-    /// Keeps the end of a vacant key if that belongs to a string which is still on its way.
+    /// Keeps the end of a vacant key if that belongs to a string which is still on its way: a `SET`
+    /// stores the end first. This does not wait.
     pub(super) fn await_string(&mut self, counter: &Seen) {
         let lifetime = self.lifetime.current;
         let is_earlier = |sibling: &Value| sibling.time.millis() < lifetime.string_ms;
@@ -313,7 +325,8 @@ impl CrdtRequest<'_> {
     }
 
     /// Ends a delete: lets a key whose elements were all removed begin without its old end.
-    /// `string_ms` is the time of the string that it has seen, or 0, if it has taken the counter.
+    /// `string_ms` is `None` unless the delete has covered the counter. It then is the time of the
+    /// string that the delete has seen, or 0 for none.
     pub(super) async fn vacate(&mut self, string_ms: Option<u64>) -> Result<(), Error> {
         let before = self.lifetime.current;
         let after = match string_ms {
@@ -326,7 +339,8 @@ impl CrdtRequest<'_> {
             return Ok(());
         }
 
-        // A concurrent addition has found the expiry, so its caller will set no new one.
+        // The end is removed only if the key is still empty. A concurrent addition has found the
+        // expiry, so its caller will set no new one.
         self.lifetime.current = after;
         let stored = if self.find_kinds(all_elements(), None, 2).await?.is_empty() {
             let emptied = after.without_strings_until(0).emptied();
@@ -354,6 +368,7 @@ impl CrdtRequest<'_> {
         let mut write = lifetime_write(&self.key, after.ending(End::Unset), options)?;
         if is_tombstone {
             write.value = None;
+            // A delete needs a context, and this one covers no value.
             write.context = lost::context(self.core.me);
         }
         self.core
@@ -396,10 +411,13 @@ impl CrdtRequest<'_> {
         }
         self.check_deadline()?;
 
-        // An end in the past would spare the elements that were written after it.
+        // An end in the past deletes the elements. Only storing it would spare those that were
+        // written after that time.
         let is_past = matches!(expiry, Expiry::At(_)) && end <= self.end_after(Duration::ZERO)?;
         if is_past {
             let is_unfinished = self.delete_within(all_elements()).await?.is_some();
+            // The time was too short for all elements, so the key expires now, which hides the
+            // rest.
             if is_unfinished {
                 let ended = self
                     .lifetime

@@ -89,7 +89,8 @@ impl Claim {
         };
         let code = code << 1 | u128::from(is_save);
 
-        // Each bit of the code takes one of two bits, so no claim is part of another.
+        // The claim uses the code and its complement, and excludes all other bits. So of two
+        // different codes, each uses a bit that the other excludes.
         let width = (u64::from(u128::BITS) - FIRST_NAME) / 2;
         let mask = (1 << width) - 1;
         let uses = STRING | ((code & mask) << width | !code & mask) << FIRST_NAME;

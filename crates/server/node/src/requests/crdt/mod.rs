@@ -55,6 +55,7 @@ pub(super) fn admit(
     } else if keyspace.last_writer {
         Some("lets the last writer win")
     } else {
+        // The name is that of a Redis database, whose keyspace is not created yet.
         first_use::is_due(&core.keyspaces, name)
             .then_some("is for a linearizable database of Redis")
     };
@@ -116,7 +117,7 @@ pub(super) async fn run(
     }
 
     attempt.deadline_ms = attempt.deadline_ms.filter(|_| action.has_deadline());
-    // Programs compare responses, so only a request that needs the clock gets it.
+    // Applications compare responses for equality, so only a request that needs the clock gets it.
     let needs_clock = attempt.deadline_ms.is_some() || action == Action::Kinds;
 
     let mut run = CrdtRequest::new(core, keyspace, call.key, attempt, call.options, r);
@@ -295,6 +296,8 @@ impl<'a> CrdtRequest<'a> {
         }
     }
 
+    /// Checks that the reads have ended before the deadline of this attempt. They have then seen
+    /// nothing that was written after another attempt was acknowledged.
     fn check_deadline(&self) -> Result<(), Error> {
         check_after_read(self.core, self.attempt.deadline_ms)
     }

@@ -184,7 +184,8 @@ impl CrdtRequest<'_> {
         if let Some(reply) = reply {
             self.hear_lifetime(reply, purpose).await?;
 
-            // Expired elements must not take the places of others.
+            // The page was read without knowing the lifetime. If expired elements have taken up
+            // room in it, it is read again without them.
             let hides = |sibling: &Value| self.lifetime.current.hides(sibling);
             let is_short = read
                 .page
@@ -196,6 +197,7 @@ impl CrdtRequest<'_> {
             }
         }
         self.response.degraded |= read.is_degraded;
+        // Only the counter has stamps, and it sorts before all other elements.
         if let Some((first, state)) = read.page.items.first() {
             self.hear_stamps(first, state, purpose)?;
         }
@@ -232,8 +234,9 @@ impl CrdtRequest<'_> {
             options: self.read_options(purpose.shares())?,
         };
 
-        // A delete takes the expired elements too, which an unseen extension of the expiry would
-        // bring back.
+        // A delete reads without the lifetime, and so removes the expired elements too: a later
+        // expiry that this node has not seen would bring them back. It also lists the elements
+        // whose copies are all damaged, which fail the read of a client.
         let (on_loss, lifetime) = match purpose {
             Purpose::Answer => (OnLoss::Fail, self.lifetime.current),
             Purpose::Write | Purpose::Remove => (OnLoss::List, Lifetime::default()),

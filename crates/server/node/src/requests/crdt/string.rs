@@ -75,6 +75,7 @@ impl<'a> CrdtRequest<'a> {
                 _ => self.admit_assignment(&bytes)?,
             }
 
+            // If another `SET` has stored its end and not yet its string, that end must stay.
             self.await_string(&seen);
             self.replace_string(&seen, bytes.clone(), expiry, is_save)
                 .await?;
@@ -153,7 +154,8 @@ impl<'a> CrdtRequest<'a> {
         let replaced = siblings(&seen.state).filter(|_| !planted::is("string-keeps-total"));
         string.content_type = stamp.of_string(replaced)?;
 
-        // The time lies within the lifetime that holds when the string is stored.
+        // Choose the time of both writes. It must lie within the lifetime that holds when the
+        // string is stored: the new one if that has an end, since it is then written first.
         let before = self.lifetime.current;
         let mut after = before.ending(end);
         let has_end = after.expires_ms().is_some();
@@ -163,9 +165,12 @@ impl<'a> CrdtRequest<'a> {
             .time_of_write(now_ms)
             .unwrap_or(HybridTime::new(now_ms, 0));
         after = after.with_string(time.millis(), stamp.origin_ms);
+        // *Brief* means that the key has only strings that end, so its tombstones need no grace
+        // time.
         after.is_brief = stamp.end != End::Unset;
 
-        // An end that was not read must be kept too, so nothing overrides it.
+        // The caller keeps the expiry, and the read has found none. It may have missed one, so the
+        // string gets no lifetime of its own, which would override that.
         if expiry.is_none() && !has_end {
             self.renew().await?;
             return self.write_at(string, time).await;

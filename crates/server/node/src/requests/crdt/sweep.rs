@@ -87,7 +87,8 @@ impl Sweeper<'_> {
         let ripe_ms =
             now_ms.saturating_sub(core.config.operations_ended_after().as_millis() as u64);
 
-        // Entries of keys that this node does not own may be left from a time when it did.
+        // The index of expiry times may have entries left from partitions that this node has given
+        // away. These are asked for too, since the store deletes an entry that it finds outdated.
         let is_wanted = |token, _| is_collector(&view, token) || !view.stores(view.me, token);
         let from = self.after.take();
         let (mut due, next) =
@@ -95,6 +96,7 @@ impl Sweeper<'_> {
                 .due_lifetimes(ripe_ms, from.as_ref(), PAGE_KEYS, is_wanted)?;
         self.after = next;
         due.retain(|it| is_collector(&view, it.key.token()));
+        // Skip keys from an earlier life of their keyspace, as from before a clear.
         due.retain(|it| !core.keyspaces.is_superseded(it.key.keyspace()));
         let Some(overdue_ms) = due.first().map(|first| ripe_ms - first.expires_ms) else {
             return Ok(Some(Duration::ZERO));
@@ -134,7 +136,8 @@ impl Sweeper<'_> {
             return Ok(false);
         }
 
-        // Stamps matter only where the lifetime would otherwise be deleted.
+        // The stamps of the counter may have an end that the lifetime lacks. They are read only if
+        // the lifetime has no end, and so would be deleted.
         let stored = Lifetime::of(&state).at(ripe_ms);
         let counter = key.with_sort(sort_key(Kind::Counter, b""))?;
         let may_have_stamps =
@@ -157,7 +160,8 @@ impl Sweeper<'_> {
             w: options.quorum,
         };
 
-        // A late write may have followed an earlier sweep, and must not outlast the lifetime.
+        // Step 3 runs even if the key was swept before. A delayed write may have arrived since, and
+        // would become visible once the lifetime is deleted.
         let mut rest = (lifetime.start_ms > 0).then(all_elements);
         while let Some(range) = rest {
             rest = removal.page(range).await?;
@@ -185,7 +189,8 @@ impl Sweeper<'_> {
         Ok(true)
     }
 
-    /// Writes a persisted string again in its place, so that it outlasts its lifetime.
+    /// Writes a string again without the end in its stamp, if the lifetime has removed that expiry.
+    /// The string would otherwise expire once the lifetime is deleted.
     async fn remove_own_end(
         &self,
         key: ObjectKey,

@@ -46,7 +46,8 @@ impl CrdtRequest<'_> {
 
                 self.admit_assignment(value)?;
                 let mut write = self.replacement(seen, Some(value.clone()))?;
-                // A remove that has seen the first attempt removes a retry too. With it would go
+                // The retry of an add to a set gets an empty context, and so replaces nothing. A
+                // remove that has seen the first attempt removes the retry too. With it would go
                 // the adds that the retry had replaced, which that remove has not seen.
                 if is_member && self.attempt.repeated {
                     write.context = write.context.only([]);
@@ -73,6 +74,7 @@ impl CrdtRequest<'_> {
                 self.require_full_read("not found all that is to be removed")?;
             }
             if count_present(&seen) > 0 {
+                // A full node must still take the removal, even if it cannot store the lifetime.
                 unless_full(self.renew().await)?;
             }
             self.remove_seen(&seen).await?;
@@ -164,17 +166,21 @@ impl CrdtRequest<'_> {
         seen: &Seen,
         value: Option<Bytes>,
     ) -> Result<PutRequest, Error> {
+        // The content type records the *totals*, what each writer has added to a number, as
+        // removed. It is `None` if the element has none.
         let content_type = crdt::replacing(None, crdt::siblings(&seen.state))?;
 
         Ok(PutRequest {
             key: seen.key.clone(),
             value,
             context: match seen.is_lost {
+                // All copies are damaged, so the context covers no value.
                 true => lost::context(self.core.me),
                 false => seen.state.context().clone(),
             },
             return_values: false,
-            // A write that replaces one attempt removes the others unseen, and would lose their totals.
+            // A write with totals gets no idempotency key. A later write that replaces one attempt
+            // removes the other attempts without having seen them, and would lose their totals.
             idempotency_key: self.attempt.key().filter(|_| content_type.is_none()),
             content_type,
             options: self.options,
@@ -228,6 +234,7 @@ impl CrdtRequest<'_> {
     /// Writes one batch. Of several failures it returns one whose outcome is unknown.
     async fn write_all(&mut self, writes: Vec<PutRequest>) -> Result<(), Error> {
         let mut options = self.time.limit(self.options)?;
+        // Wait while the disk takes no writes.
         self.core.admit_write(&mut options).await?;
 
         let writes = Vec::from_iter(writes.into_iter().map(|mut write| {
