@@ -4,6 +4,7 @@
 use dynamokv_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::write::forward::lack_of_space;
 use crate::{Error, ErrorKind, Refusal};
 
 /// An [`Error`] in a form that another node can read: its kind and its text, and whole only where
@@ -21,6 +22,8 @@ enum Form {
         node: NodeId,
         kind: ErrorKind,
         message: String,
+        /// Empty unless the node is full.
+        reason: Box<str>,
     },
 }
 
@@ -34,6 +37,7 @@ impl RemoteError {
                 node,
                 kind: error.kind(),
                 message: error.to_string(),
+                reason: lack_of_space(&error).unwrap_or_default().into(),
             },
         })
     }
@@ -48,11 +52,12 @@ impl From<RemoteError> for Error {
                 node,
                 kind,
                 message,
+                reason,
             } => Self::Reported {
                 node,
                 kind,
                 message,
-                reason: Box::default(),
+                reason,
                 limit: None,
             },
         }

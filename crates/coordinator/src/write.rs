@@ -12,7 +12,7 @@
 //! `planted::is` switches on a deliberate bug, which tests must find.
 
 mod apply;
-mod forward;
+pub(crate) mod forward;
 mod own;
 
 use std::sync::Arc;

@@ -203,17 +203,17 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Coordinator<M, T, H> {
     }
 }
 
-/// Returns whether an owner has refused a write because its disk or memory is full.
-fn lacks_space(error: &Error) -> bool {
-    let is_full = match error {
-        Error::Reported { reason, .. } => matches!(&**reason, "disk_full" | "memory_full"),
-        Error::Storage(error) => matches!(
-            error,
-            StorageError::DiskFull { .. } | StorageError::MemoryFull { .. }
-        ),
-        _ => false,
-    };
-    is_full && !planted::is("full-owners-bypassed")
+/// Returns the reason of an error if the node has refused a write because its disk or memory is
+/// full.
+pub(crate) fn lack_of_space(error: &Error) -> Option<&str> {
+    match error {
+        Error::Storage(StorageError::DiskFull { .. }) => Some("disk_full"),
+        Error::Storage(StorageError::MemoryFull { .. }) => Some("memory_full"),
+        Error::Reported { reason, .. } if matches!(&**reason, "disk_full" | "memory_full") => {
+            Some(reason)
+        }
+        _ => None,
+    }
 }
 
 /// An attempt that was sent to an owner.
@@ -299,7 +299,9 @@ impl<M: Membership, T: ReplicaTransport, H: HintSink> Forwarding<'_, M, T, H> {
                     self.ask(attempt.owner, Some(clock_ms));
                     continue;
                 }
-                (error, Some(attempt)) if lacks_space(&error) => {
+                (error, Some(attempt))
+                    if lack_of_space(&error).is_some() && !planted::is("full-owners-bypassed") =>
+                {
                     self.with_space.retain(|owner| *owner != attempt.owner);
                     if self.with_space.is_empty() && self.owners.is_empty() {
                         self.permit = None;

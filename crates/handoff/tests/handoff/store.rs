@@ -335,6 +335,23 @@ async fn the_transport_conforms() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_write_is_refused_if_all_owners_are_full() {
+    let cluster = Cluster::of(&["a", "b", "c", "d", "e"]).await;
+    let key = ObjectKey::new(DEFAULT_KEYSPACE, "cart").unwrap();
+    let view = cluster.nodes["a"].view();
+    let is_owner = |node: &Node| view.current.owners(key.token()).contains(&node.view().me);
+    for (name, node) in &cluster.nodes {
+        cluster.disks[name].set_full(is_owner(node));
+    }
+
+    // The other two nodes would make a quorum of fallbacks, which no read asks.
+    let other = cluster.nodes.values().find(|node| !is_owner(node)).unwrap();
+    let written = other.write("cart", Some("milk".into()), Default::default());
+    let error = written.await.unwrap_err().to_string();
+    assert!(error.contains("full"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_gossip_of_the_transport_conforms() {
     let network = Network::default();
     let node = network.start(config("b"), memory()).unwrap();
