@@ -170,7 +170,7 @@ impl<T: Transport> Shared<T> {
                 false => state.latency.get(),
             });
         }
-        let timeout = options.timeout.unwrap_or(self.config.timeout);
+        let timeout = self.config.timeout_of(options.timeout);
         let seed = state.random.u64(..);
         let random = state.random.u64(..);
         // The writes of a key go to one replica in the zone, which saves a linearizable key a round

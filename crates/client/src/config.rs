@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use crate::Error;
 
+/// Ten years. A longer timeout, such as `Duration::MAX`, could not be added to an instant.
+const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+
 /// Timeouts, retries, hedges and limits of a client.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClientConfig {
@@ -106,5 +109,10 @@ impl ClientConfig {
             return refuse("backoff_max", "must be at least `backoff_min`");
         }
         Ok(())
+    }
+
+    /// Returns the timeout of a call whose options may set their `own`.
+    pub(crate) fn timeout_of(&self, own: Option<Duration>) -> Duration {
+        own.unwrap_or(self.timeout).min(TIMEOUT_MAX)
     }
 }

@@ -61,7 +61,7 @@ impl<T: Transport> Client<T> {
     /// Returns a handle for the read before a write. It has half of the timeout, so that time is
     /// left for the write if the read fails.
     pub(crate) fn with_half_timeout(&self) -> Self {
-        let timeout = self.options.timeout.unwrap_or(self.shared.config.timeout);
+        let timeout = self.shared.config.timeout_of(self.options.timeout);
         let mut client = self.clone();
         client.options.timeout = Some(timeout / 2);
         client

@@ -43,7 +43,7 @@ pub(crate) async fn fetch_first<T: Transport>(
     seeds: &[String],
     config: &ClientConfig,
 ) -> Result<Choice> {
-    let deadline = Instant::now() + config.timeout;
+    let deadline = Instant::now() + config.timeout_of(None);
     let mut pauses = Pauses::new(config, transport.random_seed());
     loop {
         let asked = seeds

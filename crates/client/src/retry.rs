@@ -112,7 +112,7 @@ impl RetryState {
             attempts_left: config.attempts_max,
             pauses: Pauses::new(config, seed),
             due: Some((now, None)),
-            hedge_at: hedge_after.map(|after| now + after),
+            hedge_at: hedge_after.and_then(|after| now.checked_add(after)),
             hedging: false,
             resending: false,
             resends: 0,

@@ -22,6 +22,27 @@ async fn put(client: &Client<Arc<Fake>>) -> Result<Written, Error> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_timeout_can_be_endless() {
+    let config = ClientConfig {
+        timeout: Duration::MAX,
+        attempt_timeout: Duration::MAX,
+        hedge_after_min: Duration::MAX,
+        hedge_after_max: Duration::MAX,
+        ..ClientConfig::default()
+    };
+    let client = Fake::new(3).client(config).await;
+    let options = Options {
+        timeout: Some(Duration::MAX),
+        ..Options::default()
+    };
+
+    for client in [client.with(options), client] {
+        assert!(client.get("k").await.is_ok());
+        assert!(client.put("k", "v").await.is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_next_write_of_a_key_waits_for_the_deadline_of_a_cancelled_one() {
     let fake = Fake::new(3);
     let config = ClientConfig::default();

@@ -64,7 +64,7 @@ impl<T: Transport> Lease<T> {
     /// Takes the lock, sends it to `acquired`, and renews it until it is released or dropped.
     pub(super) async fn run(mut self, acquired: oneshot::Sender<Result<Option<Lock>>>) {
         let config = &self.client.shared.config;
-        let timeout = self.client.options.timeout.unwrap_or(config.timeout);
+        let timeout = config.timeout_of(self.client.options.timeout);
         // The receivers may be gone. A lock that is not received is dropped, and so released.
         match self.take(timeout).await {
             Ok(Some(fencing_number)) => {

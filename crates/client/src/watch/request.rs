@@ -31,7 +31,7 @@ impl<T: Transport> Shared<T> {
     /// Sends a request whose operation is a [`Watch`]. Returns within its wait and its timeout.
     pub(crate) async fn call_watch(self: &Arc<Self>, request: Request) -> Result<Watched> {
         let token = Token::of(request.keyspace().as_bytes(), &request.key);
-        let timeout = request.timeout.unwrap_or(self.config.timeout);
+        let timeout = self.config.timeout_of(request.timeout);
         let mode = request.mode;
         let mut message = encode(request).map_err(invalid)?;
 
