@@ -94,7 +94,8 @@ impl Authority {
         let file = |ending| self.directory.join(format!("{name}.{ending}"));
         let certificate = file("crt");
         let key = file("key");
-        if certificate == self.directory.join(AUTHORITY) {
+        // On a file system that ignores case, as that of macOS, `CA.key` is the authority's key too.
+        if format!("{name}.crt").eq_ignore_ascii_case(AUTHORITY) {
             return Err(Error::text(name, "the certificate authority has this name"));
         }
 

@@ -83,6 +83,22 @@ fn certified(identity: &str, host: &str, roles: &[&str]) -> Option<String> {
 }
 
 #[test]
+fn no_certificate_replaces_the_files_of_the_authority() {
+    let directory = tempfile::tempdir().unwrap();
+    let lifetime = Lifetime {
+        now: SystemTime::now(),
+        valid_for: Duration::from_secs(3_600),
+    };
+    let authority = Authority::create(directory.path(), lifetime).unwrap();
+
+    for identity in ["ca read", "CA read"] {
+        let issued = authority.issue(&identity.parse().unwrap(), &[], lifetime);
+        let error = issued.unwrap_err().to_string();
+        assert!(error.contains("authority has this name"), "{error}");
+    }
+}
+
+#[test]
 fn a_certificate_states_an_identity_or_gets_one_by_its_dns_name() {
     let all = "shop read write/carts write/carts/eu%20%2F%FF";
     assert_eq!(certified(all, "shop", &["shop=node"]).as_deref(), Some(all));
