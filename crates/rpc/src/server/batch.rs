@@ -19,7 +19,6 @@ use tokio::time::Instant;
 use super::call::within;
 use super::panics;
 use crate::pb;
-use crate::pb::reply::Outcome;
 
 /// Runs the operations, 64 at a time: one that ends makes room for the next. The results are in the
 /// order of the operations.
@@ -49,13 +48,13 @@ pub(super) async fn run_all(
         };
         // Those that have ended together make room for one batch.
         let further = std::iter::from_fn(|| running.next().now_or_never().flatten());
-        for (at, result) in std::iter::once(first).chain(further) {
-            bytes = bytes.saturating_add(result.encoded_len());
+        for Ended { at, reply, is_read } in std::iter::once(first).chain(further) {
+            bytes = bytes.saturating_add(reply.encoded_len());
             // A single read is always answered, or a large value could never be read.
-            results[at] = if bytes > ANSWER_BYTES_MAX && !is_single {
-                omit_read(result)
+            results[at] = if bytes > ANSWER_BYTES_MAX && is_read && !is_single {
+                omitted(reply.id)
             } else {
-                result
+                reply
             };
             room += 1;
         }
@@ -63,16 +62,34 @@ pub(super) async fn run_all(
     }
 }
 
-/// Passes operations to the store as one batch. Returns the replies as they come, each with the
-/// position of its operation. `carried` is the timeout of the whole call, of which `waited` has
-/// passed.
+/// An operation that has ended.
+pub(super) struct Ended {
+    /// Its position in the batch.
+    at: usize,
+    pub(super) reply: pb::Reply,
+    /// Whether it is a read that has succeeded. Only such a reply may be omitted.
+    is_read: bool,
+}
+
+impl Ended {
+    fn failed(at: usize, id: u64, failure: Failure) -> Self {
+        Self {
+            at,
+            reply: pb::Reply::failed(id, failure),
+            is_read: false,
+        }
+    }
+}
+
+/// Passes operations to the store as one batch, and returns them as they end. `carried` is the
+/// timeout of the whole call, of which `waited` has passed.
 pub(super) fn start<'a>(
     store: &'a dyn Store,
     caller: &'a dyn Caller,
     operations: impl ExactSizeIterator<Item = (usize, impl Into<pb::Call>)>,
     (carried, waited): (Option<Duration>, Duration),
     arrival: &Freshness,
-) -> BoxStream<'a, (usize, pb::Reply)> {
+) -> BoxStream<'a, Ended> {
     let mut refused = Vec::new();
     let mut requests = Vec::with_capacity(operations.len());
     let mut started = Vec::with_capacity(operations.len());
@@ -93,7 +110,7 @@ pub(super) fn start<'a>(
                 started.push(Some(Started { at, id, method }));
                 requests.push(request);
             }
-            Err(failure) => refused.push((at, pb::Reply::failed(id, failure))),
+            Err(failure) => refused.push(Ended::failed(at, id, failure)),
         }
     }
 
@@ -119,7 +136,7 @@ struct Started {
 }
 
 impl Stream for Replies<'_> {
-    type Item = (usize, pb::Reply);
+    type Item = Ended;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while let Some(outcomes) = &mut self.outcomes {
@@ -127,7 +144,9 @@ impl Stream for Replies<'_> {
                 Ok(Poll::Ready(Some((index, outcome)))) => {
                     let started = self.started.get_mut(index).and_then(Option::take);
                     if let Some(Started { at, id, method }) = started {
-                        return Poll::Ready(Some((at, pb::Reply::new(id, method, outcome))));
+                        let is_read = outcome.is_ok() && !method.is_write();
+                        let reply = pb::Reply::new(id, method, outcome);
+                        return Poll::Ready(Some(Ended { at, reply, is_read }));
                     }
                 }
                 Ok(Poll::Ready(None)) => return Poll::Ready(None),
@@ -137,7 +156,7 @@ impl Stream for Replies<'_> {
         }
 
         let unanswered = self.started.iter_mut().find_map(Option::take);
-        let failed = |Started { at, id, .. }| (at, pb::Reply::failed(id, panics::failure()));
+        let failed = |Started { at, id, .. }| Ended::failed(at, id, panics::failure());
         Poll::Ready(unanswered.map(failed))
     }
 }
@@ -156,15 +175,11 @@ pub(super) fn check_count(operations: usize) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replaces the result of a read that would make the response too large. Results of writes always
-/// stay.
-fn omit_read(result: pb::Reply) -> pb::Reply {
-    let Some(Outcome::Get(_) | Outcome::Range(_) | Outcome::ListKeys(_)) = result.outcome else {
-        return result;
-    };
+/// Returns the reply to a read whose result would make the response too large.
+fn omitted(id: u64) -> pb::Reply {
     let message = format!("the response exceeds {ANSWER_BYTES_MAX} bytes; read this key again");
     let failure = Failure::new(ErrorKind::Overloaded, Reason::Other, message);
-    pb::Reply::failed(result.id, failure)
+    pb::Reply::failed(id, failure)
 }
 
 pub(super) const OPERATIONS_MAX: usize = 1_024;
@@ -174,9 +189,57 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 #[cfg(test)]
 mod tests {
-    use dynamokv_api::{NodeId, Trusted, Values, concurrently};
+    use dynamokv_api::crdt::{Element, Elements};
+    use dynamokv_api::{NodeId, Response, Trusted, Values, concurrently};
 
     use super::*;
+    use crate::pb::crdt_request::Action;
+    use crate::pb::reply::Outcome;
+
+    /// Answers each request with a field of 1 MiB.
+    struct LargeFields;
+
+    impl Store for LargeFields {
+        fn call<'a>(&'a self, _: &'a dyn Caller, requests: Vec<Request>) -> Outcomes<'a> {
+            concurrently(requests, |_| async move {
+                let mut field = Element::default();
+                field.bytes = Some(vec![0; 1 << 20].into());
+                let mut found = Elements::default();
+                found.elements.push(field);
+                Ok(Response::Elements(found))
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_full_response_omits_the_reads_of_maps_but_not_their_writes() {
+        let names = pb::CrdtNames {
+            names: vec!["field".into()],
+        };
+        for (action, expected) in [
+            (Action::Get(names.clone()), 15),
+            (Action::Remove(names), 20),
+        ] {
+            let request = pb::CrdtRequest {
+                key: "cart".into(),
+                kind: "map".into(),
+                action: Some(action),
+                ..Default::default()
+            };
+            let call = pb::Call {
+                operation: Some(pb::call::Operation::Crdt(request)),
+                ..Default::default()
+            };
+
+            let arrival = Freshness::default();
+            let replies = run_all(&LargeFields, &Trusted, vec![call; 20], None, &arrival).await;
+            let is_answered = |reply: &&pb::Reply| matches!(reply.outcome, Some(Outcome::Crdt(_)));
+            assert_eq!(
+                replies.unwrap().iter().filter(is_answered).count(),
+                expected
+            );
+        }
+    }
 
     /// Takes as many milliseconds as the key has bytes.
     struct Slow;

@@ -217,8 +217,8 @@ where
                 times,
                 &arrival,
             );
-            while let Some((_, reply)) = replies.next().await {
-                shared.finished.lock().push_back(reply);
+            while let Some(ended) = replies.next().await {
+                shared.finished.lock().push_back(ended.reply);
             }
         };
         let run = run_traced(&self.ids, run);

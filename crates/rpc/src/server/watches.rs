@@ -81,8 +81,8 @@ pub(super) fn run<'a>(
         tokio::select! {
             biased;
             failure = interruption => pb::Reply::failed(id, failure),
-            reply = replies.next() => match reply {
-                Some((_, reply)) => reply,
+            ended = replies.next() => match ended {
+                Some(ended) => ended.reply,
                 None => pb::Reply::failed(id, Failure::mismatch()),
             },
         }
