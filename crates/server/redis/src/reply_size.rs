@@ -32,6 +32,7 @@ fn copies(command: &Command) -> Option<usize> {
         // A negative count repeats members.
         "hrandfield" | "srandmember" | "zrandmember" if words.len() > 2 => return None,
         "mget" => return Some(words.len() - 1),
+        "hmget" => return Some(most_repeats(&words[2..])),
         "set" => words.iter().skip(3).any(is_get),
         "exists" | "type" | "ttl" | "pttl" | "hexists" | "sismember" | "zscore" => false,
         // The other commands are told by their names: a write such as `LPOP` returns data, and a
@@ -44,4 +45,30 @@ fn copies(command: &Command) -> Option<usize> {
             .any(|it| name.ends_with(it)),
     };
     Some(usize::from(returns_data))
+}
+
+/// Returns how often the most frequent of the names occurs.
+fn most_repeats(names: &[Bytes]) -> usize {
+    let mut names: Vec<_> = names.iter().collect();
+    names.sort_unstable();
+    let runs = names.chunk_by(|one, other| one == other);
+    runs.map(<[_]>::len).max().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_key_or_field_is_a_further_copy() {
+        for (line, expected) in [
+            ("MGET k k k", 3),
+            ("HMGET k a b c", 1),
+            ("HMGET k a b a", 2),
+        ] {
+            let words = line.split(' ').map(Bytes::from).collect();
+            let command = Command::parse(words).unwrap();
+            assert_eq!(copies(&command), Some(expected), "{line}");
+        }
+    }
 }
