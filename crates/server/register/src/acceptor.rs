@@ -171,11 +171,10 @@ impl Acceptor {
         self.keeps_damaged.store(keeps, SeqCst);
     }
 
-    /// Deletes the record of a key if it is damaged or its keyspace is dropped. The node stays a
-    /// voter. Not synced.
+    /// Deletes the record of a key if it is damaged. The node stays a voter. Not synced.
     pub fn delete_damaged(&self, id: PartitionId, key: &ObjectKey) -> Result<()> {
         self.locked(id, |partition| match self.store.register(key) {
-            Err(Error::Damaged { .. } | Error::KeyspaceDropped { .. }) => {
+            Err(Error::Damaged { .. }) => {
                 partition.summary = None;
                 partition.written = Some(self.store.delete_register(key, Batch::new())?);
                 Ok(())
@@ -407,15 +406,14 @@ impl Acceptor {
     pub fn forget(&self, ring: &dyn Placement, listed: &Listed) -> Result<()> {
         let key = ObjectKey::decode(&listed.key)?;
         self.locked(ring.partition_of(key.token()), |partition| {
-            let (promised, stored) = match self.slot(partition, &key) {
-                Ok((slot, _)) if slot.accepted != listed.accepted => return Ok(()),
-                // A round has begun since the listing, and the raised floor would outbid it.
-                Ok((slot, _)) if slot.promised > listed.promised => return Ok(()),
-                Ok((slot, is_stored)) => (slot.promised, is_stored.then_some(slot)),
-                // No round runs in a dropped keyspace, so the listed promise is still the last.
-                Err(Error::KeyspaceDropped { .. }) => (listed.promised, None),
-                Err(error) => return Err(error),
-            };
+            let (slot, is_stored) = self.slot(partition, &key)?;
+            if slot.accepted != listed.accepted {
+                return Ok(());
+            }
+            // A round has begun since the listing, and the raised floor would outbid it.
+            if slot.promised > listed.promised {
+                return Ok(());
+            }
 
             let summary = partition.summary.take();
             partition.forgotten += 1;
@@ -424,12 +422,12 @@ impl Acceptor {
             // take effect after a crash.
             if !planted::is("floor-not-raised") {
                 let floor = &mut partition.saved.voter_state.floor;
-                *floor = promised.saturating_add(1).max(*floor);
+                *floor = slot.promised.saturating_add(1).max(*floor);
             }
             let saved = partition.saved.clone();
             partition.save(saved, |batch| self.store.delete_register(&key, batch))?;
 
-            partition.summary = summary.zip(stored).map(|(mut summary, slot)| {
+            partition.summary = summary.filter(|_| is_stored).map(|mut summary| {
                 summary.remove(&slot.listed(listed.key.clone()));
                 summary
             });
