@@ -94,7 +94,7 @@ impl<T: Transport> Store<T> {
             return Err(dynamokv_coordinator::Error::NotMember);
         }
 
-        // A read of a smaller ring would be content with fewer answers.
+        // A ring with fewer members than a majority of N can serve no request.
         let needed = majority(view.current.replication_factor()).get();
         let reachable = view.current.members().len();
         if reachable < needed {

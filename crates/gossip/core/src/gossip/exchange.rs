@@ -34,10 +34,10 @@ impl Gossip {
     ///
     /// # Errors
     /// [`Error::WrongClusterName`], [`Error::WrongClusterId`], [`Error::NewerFormat`],
-    /// [`Error::Outdated`], [`Error::IdConflict`], [`Error::MemberLeft`] or [`Error::LostMemory`]
-    /// for a peer that may not communicate with this node; [`Error::BadRingState`] or
-    /// [`Error::RingStatesDisagree`] for an invalid ring state. Send the peer the
-    /// [`refusal`](Error::refusal).
+    /// [`Error::OlderFormat`], [`Error::Outdated`], [`Error::EarlierStart`], [`Error::IdConflict`],
+    /// [`Error::MemberLeft`] or [`Error::LostMemory`] for a peer that may not communicate with this
+    /// node; [`Error::BadRingState`] or [`Error::RingStatesDisagree`] for an invalid ring state.
+    /// Send the peer the [`refusal`](Error::refusal).
     pub fn handle(&mut self, now: Instant, message: Message) -> Result<Option<Message>> {
         self.advance(now);
         match self.admits(message.header()) {
