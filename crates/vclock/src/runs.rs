@@ -55,13 +55,17 @@ impl<A: Ord + Clone> Runs<A> {
     }
 
     /// Returns whether `context` has all these dots. O((runs + gaps) x log entries).
+    ///
+    /// The *gaps* of a context are dots that it has, but that follow a missing dot of their actor.
+    /// Its version vector covers all its other dots.
     pub(crate) fn is_within(&self, context: &CausalContext<A>) -> bool {
         self.ranges().all(|range| {
             let (first, last) = range.into_inner();
             let contiguous = context.vector().get(first.actor);
             let is_known = |counter| context.covers(&Dot::new(first.actor.clone(), counter));
 
-            // Each dot beyond the vector must be a gap, so a long run fails after few steps.
+            // The context lists its gaps one by one, and `all` stops at the first dot that is not
+            // among them. So even a huge run takes at most one step more than there are gaps.
             last.counter <= contiguous
                 || (first.counter.max(contiguous + 1)..=last.counter).all(is_known)
         })

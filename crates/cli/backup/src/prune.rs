@@ -2,7 +2,9 @@
 //!
 //! A *series* is the backups of the same keyspaces of the same cluster. A *base* is the full backup
 //! that a differential one needs. A backup is *usable* if its manifest and that of its base can be
-//! read, and *whole* if it also lacks nothing (see `Manifest::is_whole`).
+//! read. It is *whole* if it lacks nothing: no keyspace was dropped, cleared or being restored
+//! while it was made, no key was lost, and it has every keyspace that was asked for and no *gap*. A
+//! gap is a partition of which too few replicas have answered.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -14,13 +16,19 @@ use crate::name::is_name;
 use crate::{Error, Found, Manifest, Repository, Result};
 
 impl Repository {
-    /// Returns the backups that can go if the latest `keep` usable ones of each
-    /// [series](Manifest::is_same_series) stay, with their bases. An unfinished backup goes once a
-    /// later one is complete, unless it has made progress since `active_since_ms`. One that cannot be
-    /// read stays, and so does the last full one before it. So does the latest that has met no drop,
-    /// clear, lost key or unfinished restore, and all stay while the latest has met such a restore.
-    /// A backup for which too few replicas have answered displaces only others of that kind.
-    /// A base comes after the backups that need it.
+    /// Returns the backups that can be deleted. The list has each base after the backups that need
+    /// it. These backups stay:
+    ///
+    /// - The latest `keep` usable ones of each [series](Manifest::is_same_series). A backup with
+    ///   gaps counts as a later one only for other backups with gaps.
+    /// - The latest whole backup of each series.
+    /// - All complete backups of a series, if a restore was unfinished during its latest usable
+    ///   one.
+    /// - An unfinished backup that has made progress since `active_since_ms`, or that no later
+    ///   usable one replaces.
+    /// - An unreadable backup, and the last full one of each series before it, which may be its
+    ///   base.
+    /// - The base of each backup that stays.
     ///
     /// # Errors
     /// [`Error::LaterFormat`]: such a backup may need any other.
@@ -72,6 +80,7 @@ impl Repository {
                     (plan, later(plan) == 0 || *saved_ms >= active_since_ms)
                 }
             };
+            // `choose` fails for an unfinished backup, and for one without a readable base.
             if self.choose(Some(name)).is_ok() {
                 usable.push(manifest);
             }
@@ -120,7 +129,8 @@ impl Repository {
                 location.put(PRUNED, Bytes::new()).await?;
                 location.delete(vec![MANIFEST.to_owned()]).await?;
             } else if location.get(PRUNED).await?.is_none() {
-                // A backup may be beginning there.
+                // `self.pruned` also lists directories that have no plan yet. Without the file
+                // `PRUNED`, a new backup may be beginning there.
                 continue;
             }
 

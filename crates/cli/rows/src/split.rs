@@ -30,12 +30,14 @@ impl Dialect {
     }
 }
 
-/// How far a quote is followed beyond its line.
+/// The limit on a quoted cell that spans lines. Without one, a quote that is never closed would
+/// take in the rows after it.
 #[derive(Clone, Copy)]
 pub(crate) enum Reach {
-    /// The row ends with a fault after so many lines.
+    /// The row ends with a fault after so many lines, and reading can go on. The search for the
+    /// header uses this to try out rows.
     Lines(u64),
-    /// Reading fails after so many bytes of one cell.
+    /// Reading fails if a cell has more bytes than this after its first line.
     Bytes(usize),
 }
 
@@ -54,7 +56,8 @@ pub(crate) struct Split {
 }
 
 impl Split {
-    /// Splits the row at an offset of the source, and leaves it there. It has no cells at the end.
+    /// Splits the row that begins at the offset `start`, without taking it from the source. At the
+    /// end of the input, the result has no cells.
     pub(crate) fn peek<R: Read>(
         source: &mut Source<R>,
         start: usize,
@@ -65,6 +68,8 @@ impl Split {
             end: start,
             ..Self::default()
         };
+        // The offset up to which `find_cell_end` has searched. A cell that is open at a line end
+        // beyond it is a new one.
         let mut cell_end = start;
         while let Some(line) = source.peek(split.end)? {
             let (text, fault) = source.text(&line);
@@ -79,10 +84,11 @@ impl Split {
             cell.push_str(source.line_end(&line));
             match reach {
                 Reach::Lines(limit) if split.lines >= limit => break,
-                // The closing quote is looked for once for each cell, before the cell is copied.
+                // Measure each such cell once, before its further lines are copied. A cell above
+                // the limit then fails without a copy, and any other gets its memory at once.
                 Reach::Bytes(limit) if cell_end < line.end => {
                     let opened_in = source.line + split.lines - 1;
-                    // The last line of the input may gain a line end.
+                    // The extra byte is for the line end that `Source` adds if the input lacks one.
                     cell_end = find_cell_end(source, line.end, limit, opened_in)? + 1;
                     cell.reserve(cell_end - line.end);
                 }

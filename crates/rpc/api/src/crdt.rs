@@ -26,8 +26,8 @@ pub enum Kind {
     Map,
 }
 
-/// A request for the counter, set or map of a key. The quorum of a write holds for the read before
-/// it too.
+/// A request for the counter, set or map of a key. A write first reads the elements that it
+/// changes. A quorum that the request names holds for both the read and the write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Crdt {
@@ -43,6 +43,8 @@ pub struct Crdt {
 }
 
 /// What a [`Crdt`] request does. One for several elements is not atomic.
+///
+/// An action that *counts* something returns that number in `Elements::count`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
@@ -135,7 +137,8 @@ pub struct Elements {
     pub next: Option<Bytes>,
     /// The answer to [`Action::Kinds`].
     pub kinds: Vec<Kind>,
-    /// Whether a read was [degraded](crate::Values::degraded), or has failed before a write.
+    /// Whether a read was [degraded](crate::Values::degraded), or a write went on although the read
+    /// before it had failed.
     pub degraded: bool,
     /// When the whole key expires, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
@@ -144,8 +147,11 @@ pub struct Elements {
     pub clock_ms: Option<u64>,
 }
 
-/// A counter, member or field. A node returns both bytes and a number of a field only after
-/// concurrent writes. Clients also give a field the number that its bytes spell.
+/// A counter, member or field.
+///
+/// A node returns a field with either `bytes` or `number`, and with both only after concurrent
+/// writes. The client also fills in a missing `number` if the bytes are a decimal integer, since an
+/// addition would start from that.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Element {
@@ -216,8 +222,8 @@ impl Action {
         !matches!(self, Self::Add { .. } | Self::Set { .. })
     }
 
-    /// Returns whether the action replaces what it reads, so that its attempts need a
-    /// [deadline](Attempt::deadline_ms).
+    /// Returns whether the attempts of the action need a [deadline](Attempt::deadline_ms). They do
+    /// if it replaces what it reads: a delayed attempt would read a newer write, and undo it.
     pub fn has_deadline(&self) -> bool {
         self.method().is_write() && !matches!(self, Self::Add { .. })
     }

@@ -74,8 +74,8 @@ pub(crate) fn seen_by(name: &str, events: Vec<ClusterEvent>) -> impl Iterator<It
     })
 }
 
-/// Sorts events, and makes one of those that tell the same change of a state. The result can be merged
-/// again with later ones.
+/// Sorts events by time, and merges the reports of the same change into one event. The result can
+/// be merged again with later events.
 pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
     events.sort_by_key(|event| event.time_ms);
     let mut merged = Vec::<Event>::new();
@@ -92,9 +92,11 @@ pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
             _ => ("once", Some(format!("{} {}", event.time_ms, event.text))),
         };
 
-        // After a start, the next `down` is a new event even if no `back` came between. An earlier
-        // `back` is not forgotten likewise: another node may have reported it just before this one
-        // noted its own start, and later reports of it must still be merged.
+        // A node that starts was up, so its next `down` is a new event even if no `back` came
+        // between. Removing its last `down` from `last` prevents that merge.
+        //
+        // A last `back` stays in `last`. One witness may report the return just before the node
+        // records its own start, and another just after; both reports are one event.
         if event.kind == "start" {
             let live = ("live", event.node.clone());
             if last
@@ -124,7 +126,8 @@ pub(crate) fn merge(mut events: Vec<Event>) -> Vec<Event> {
 
 /// Returns whether an event reports the same change as the last one of its state.
 fn repeats(event: &Event, earlier: &Event) -> bool {
-    /// The same problem of another node is another event after this time.
+    /// Reports with the same text are one event only within this time of the first, whichever nodes
+    /// have the problem.
     const APART_MS: u64 = 30_000;
     event.kind == earlier.kind
         && match event.kind.as_str() {

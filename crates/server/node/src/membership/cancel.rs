@@ -6,7 +6,8 @@
 //! planned again.
 //!
 //! `Open::forward` returns why the open change can no longer be aborted, and `None` while it can.
-//! The ledger lists a removed member as *vacant* if its replacement has failed.
+//! The ledger lists a removed member as *vacant* if its replacement has failed. Its removal then
+//! waits for another replacement.
 
 use std::time::Duration;
 
@@ -103,8 +104,11 @@ pub(crate) async fn cancel(
     Ok(cancellation)
 }
 
-/// Takes a node that an operator removes out of the open change, if it only joins there. Ends the
-/// wait for its replacement. Returns whether it has withdrawn a join.
+/// Prepares the ledger for an operator's removal of `node`. Returns whether it has withdrawn a
+/// join.
+///
+/// If the node is joining in the open change, and that can still be aborted, this aborts the change
+/// and withdraws the join. If the node is vacant, its removal no longer waits for a replacement.
 ///
 /// # Errors
 /// [`AdminError::Unknown`] if no majority has answered.
@@ -123,6 +127,7 @@ pub(crate) async fn before_removal(
         });
         was_joining = joined.is_some();
         if let Some(open) = joined {
+            // The list names the joiners that have caused the abort.
             open.abort(ledger, &[node]);
             ledger.withdraw(node, open.change.target.number);
         }
@@ -182,6 +187,8 @@ fn withdraw(
     });
     for request in &cancellation.withdrawn {
         let Request::Node(node, wish) = *request else {
+            // The planner ignores the setting `replicas` until its entry has a later version. The
+            // serial shows whether a change was planned before this withdrawal.
             ledger.replicas = Some(WithdrawnReplicas {
                 version: metadata.catalog.entry(REPLICAS).version,
                 serial: ledger.serial,
@@ -189,8 +196,9 @@ fn withdraw(
             continue;
         };
 
-        // The withdrawal names the ring that the node must have before it takes its request back.
-        // If the open change carries the request out, that is the ring after this change.
+        // The node takes its request back when it learns of the withdrawal: a member returns to its
+        // weight and zone in the ring. So the withdrawal names the ring that the node must have
+        // first. If the open change carries the request out, that is the ring after this change.
         let moving = open.as_ref().filter(|open| open.grants(node));
         ledger.withdraw(node, moving.map_or(ring, |open| open.change.target.number));
         if let MembershipRequest::Replace(dead) = wish {
@@ -266,6 +274,8 @@ async fn reset_replicas(
     let catalog = &metadata.catalog;
     let reset = |entry: &Entry| {
         let ledger = Ledger::of(catalog);
+        // While the open change can be aborted, the N to return to is that of the current ring.
+        // Otherwise it is the N after that change.
         let replicas = match Open::now(base, catalog) {
             Some(open) if open.forward(base, &ledger).is_none() => Some(open.current.replicas),
             _ => base.cluster.gossip().with(|gossip| coming_replicas(gossip)),
@@ -282,6 +292,7 @@ async fn reset_replicas(
 
     let mut proposer = Proposer::new(base, catalog, within);
     proposer.decide(REPLICAS, reset).await?;
+    // A majority is enough, so the closure demands no further members.
     proposer.confirm(REPLICAS, |_, _| true).await
 }
 

@@ -2,11 +2,17 @@
 //! (*registers*), by comparing hashes. A *scan*, which lists the keys page by page, can then skip
 //! these partitions.
 //!
-//! A digest covers the ballots of all registers, the floor and the generations. It says nothing of
-//! whether its owner votes, so a catch-up takes it only between two pages that show that.
+//! An owner that has restarted or lost data must *catch up* with the others before it is a proven
+//! voter in Paxos; `promotion` has the steps. A *learner* is an owner that is new or has lost data.
+//! The *voter state* of an owner in a partition says whether its votes count, and has:
 //!
-//! The *floor* is the promised ballot of all keys without a record. The *generation* of an owner
-//! grows each time that it begins to catch up.
+//! - the *floor*, the promised ballot of all keys without a record;
+//! - the *generation* of each owner, which grows each time that this owner begins to catch up.
+//!
+//! A *digest* is a hash of the ballots of all registers in a partition, the floor and the
+//! generations. It does not show whether the votes of its owner count, but each page of a scan
+//! carries the voter states. So a catch-up reads a page before and after the digests, and trusts
+//! these only if no owner has changed its standing in between.
 
 use dynamokv_coordinator::ReplicaError;
 use dynamokv_register::{Outline, VoterState};
@@ -20,7 +26,8 @@ use super::page::Page;
 use super::scan::{Scan, TIMEOUT};
 use crate::local::blocking::Duty;
 
-/// A write that is on its way makes digests differ, so a catch-up looks so many times.
+/// Greatest number of comparisons in a catch-up. A write that is on its way makes digests differ
+/// for a moment.
 const ATTEMPTS: usize = 2;
 
 /// The digests that other owners have of some partitions.
@@ -50,17 +57,22 @@ impl OtherDigests {
     }
 }
 
-/// Returns the partitions of a scan whose registers this node must list to catch up. For the
-/// others, a quorum has stored its generation, and it has their floor.
+/// Returns the partitions of `group` whose registers this node must list to catch up.
+///
+/// The other partitions need no further page. The pages that are read here have already given this
+/// node's new generation to a quorum, and the floors of that quorum to this node.
 pub(super) async fn differing(
     scan: &mut Scan<'_>,
     group: &[PartitionId],
 ) -> Result<Vec<PartitionId>, ReplicaError> {
-    // A learner lacks most registers, or all.
+    // This node is a learner in all the partitions. It lacks most registers or all, so the digests
+    // would differ.
     if !scan.voter_states.iter().any(|own| own.is_voter) {
         return Ok(group.to_vec());
     }
 
+    // `None` asks for the first page. Only its owners and their voter states are used, not its
+    // keys.
     let before = scan.page(None).await?;
     let mut unequal = group.to_vec();
     for _ in 0..ATTEMPTS {
@@ -100,7 +112,11 @@ pub(super) async fn compare(
     registers.blocking.run_as(Duty::Background, unequal).await
 }
 
-/// Returns whether each owner of the first page has lost nothing of a partition by the second.
+/// Returns whether each owner in `before` is also in `after`, with the same standing in a
+/// partition.
+///
+/// A loss of data clears `is_voter`, a restart sets `unproven_floor`, and a new catch-up raises the
+/// generation. After any of these, the owner's digest may be of other data than `before` has shown.
 fn have_same_votes(before: &Page, after: &Page, id: PartitionId) -> bool {
     before.owners.iter().all(|(node, _)| {
         let vote = |it: &VoterState| (it.is_voter, it.unproven_floor, it.generation(*node));

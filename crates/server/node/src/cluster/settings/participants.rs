@@ -1,9 +1,10 @@
 //! Decides which members the creation of a keyspace waits for, and which it *skips* because they
-//! are away. Each member that takes part searches its store for keys of that name;
-//! `membership::keyspace_creation` has the steps.
+//! are away. Some keyspaces must begin empty, but clients may have written under the name before.
+//! So each member that takes part searches its store for such keys; `membership::keyspace_creation`
+//! has the steps.
 //!
-//! Fewer than W members can be skipped. A write with W copies then has one on another member, which
-//! finds it; and those that are skipped cannot acknowledge such a write among themselves.
+//! At most W - 1 members are skipped. An earlier write with W copies then has a copy on a member
+//! that searches. And the skipped members are too few to acknowledge a new write among themselves.
 //!
 //! W is the nodes' default, since a keyspace that is not created yet has no quorum of its own.
 
@@ -84,13 +85,15 @@ impl Participants {
         !self.has_lost_holder && self.members.is_subset(&self.present)
     }
 
-    /// Returns whether every creation goes on without `node`.
+    /// Returns whether `node` is away, and fewer than W members are. No creation then waits for it,
+    /// whichever steps the others have taken, so it need not be asked.
     pub(crate) fn skips(&self, node: NodeId) -> bool {
         !self.present.contains(&node)
             && self.members.difference(&self.present).count() < self.write_quorum
     }
 
-    /// Returns the members for which `is_done` does not hold.
+    /// Returns the members for which `is_done` does not hold. Those that are away are skipped if
+    /// they are fewer than W; otherwise all are awaited.
     pub(crate) fn missing(&self, is_done: impl Fn(NodeId) -> bool) -> Missing {
         let members = self.members.iter().copied();
         let mut awaited: Vec<NodeId> = members.filter(|node| !is_done(*node)).collect();

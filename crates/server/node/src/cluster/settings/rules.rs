@@ -1,12 +1,17 @@
 //! Validates the changes of admin commands. It computes the next value of a catalog entry, or the
 //! reason why the change is refused.
 //!
-//! Nothing here has an effect, so a proposer may ask again whenever it finds a later entry. The
-//! *rank* of an entry counts steps that are never undone, and a higher one wins. The rank of a
-//! keyspace is its *incarnation*, the number of its present life: a drop or a clear raises it. A
-//! *switch* is a setting that turns a feature on for good.
+//! The *catalog* has the keyspaces, tokens and cluster settings, and the members vote on each entry
+//! by Paxos. Nothing here has an effect, so a proposer may ask again whenever it finds a later
+//! entry.
 //!
-//! The *late keys* of a keyspace were set aside when it was created or restored.
+//! The *rank* of an entry counts steps that are never undone, and a higher one wins. The rank of a
+//! keyspace is its *incarnation*, the number of its present life: a drop, a clear or a `Replace`
+//! raises it. A *switch* is a setting that turns a feature on for good.
+//!
+//! *Late keys* were written under the name of a keyspace, and were set aside when it was created or
+//! restored. They stay in the previous incarnation, hidden from clients, for as long as the entry
+//! has the mark `keeps_late_keys`.
 
 use dynamokv_api::KeyspaceSettings;
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
@@ -61,7 +66,8 @@ impl Assumed<'_> {
     }
 }
 
-/// Returns what a change makes of an entry; `None` if there is nothing to vote on.
+/// Returns the entry to propose for a change. Returns `None` if the change is valid but needs no
+/// proposal: it changes nothing, or `commands` carries it out in another way.
 pub(super) fn next(
     base: &Base,
     assumed: &Assumed<'_>,
@@ -81,6 +87,8 @@ pub(super) fn next(
         (Name::Certificate(_), _) => Err(invalid(format!("{name}: must be `{DENIED}`, or unset"))),
         (Name::Token(_), _) => Err(invalid(format!("{name}: must be `{REVOKED}`"))),
 
+        // An operator accepts that linearizable keys have lost most of their replicas. No entry has
+        // this name; `majority_loss` records the consent.
         (Name::Loss, Some(ACCEPTED)) => Ok(None),
         (Name::Loss, _) => Err(invalid(format!("{name}: must be `{ACCEPTED}`"))),
 
@@ -95,6 +103,8 @@ pub(super) fn next(
             | Name::Setting(_),
             _,
         ) => {
+            // Only a `Setting` can pass. The other entries are internal, and `check_setting`
+            // refuses their names as unknown.
             let is_changed = check_setting(base, change, entry)? && value != entry.value.as_deref();
             Ok(is_changed.then(|| Next {
                 rank: entry.rank,
@@ -210,7 +220,9 @@ fn next_keyspace(
     let saved = settings_in(entry);
     let before = saved.filter(|settings| settings.dropped.is_none());
 
-    // A discard of late keys and a clear both keep the settings, and give up the late keys.
+    // A discard of late keys and a clear both keep the settings, and give up the late keys. So
+    // their next value is the present one without that mark. A keyspace that was never created has
+    // no value, and gets none.
     let unmarked = KeyspaceEntry {
         keeps_late_keys: false,
         ..stored
@@ -235,7 +247,8 @@ fn next_keyspace(
             }));
         }
 
-        // The entry keeps what tells a later command how many members must confirm it.
+        // The drop may end unconfirmed. So the entry keeps the kind and the write quorum, from
+        // which `Deletion` computes how many members a later command must reach.
         let mut dropped = KeyspaceSettings::default();
         dropped.dropped = Some(incarnation);
         dropped.linearizable = saved.is_some_and(|saved| saved.linearizable);
@@ -280,9 +293,13 @@ fn next_keyspace(
         )));
     }
 
+    // `Replace` creates the keyspace in the next incarnation, so that the keys under its name
+    // become late keys.
     let replaces = matches!(command, KeyspaceCommand::Replace(_));
     let next = after.map(|settings| KeyspaceEntry {
         settings,
+        // This mark outlasts the setting: a zone that is cut off may still write with the quorum
+        // `local`, and a drop or clear must allow for that.
         has_local_writes: stored.has_local_writes
             || settings.write_zones() == Some(ZoneQuorum::Local),
         keeps_late_keys: stored.keeps_late_keys || replaces,
