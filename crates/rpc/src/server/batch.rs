@@ -213,23 +213,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_response_omits_the_reads_of_maps_but_not_their_writes() {
-        let names = pb::CrdtNames {
-            names: vec!["field".into()],
-        };
+        let mut names = pb::CrdtNames::default();
+        names.names.push("field".into());
+
         for (action, expected) in [
             (Action::Get(names.clone()), 15),
             (Action::Remove(names), 20),
         ] {
-            let request = pb::CrdtRequest {
-                key: "cart".into(),
-                kind: "map".into(),
-                action: Some(action),
-                ..Default::default()
-            };
-            let call = pb::Call {
-                operation: Some(pb::call::Operation::Crdt(request)),
-                ..Default::default()
-            };
+            let mut request = pb::CrdtRequest::default();
+            request.key = "cart".into();
+            request.kind = "map".into();
+            request.action = Some(action);
+            let mut call = pb::Call::default();
+            call.operation = Some(pb::call::Operation::Crdt(request));
 
             let arrival = Freshness::default();
             let replies = run_all(&LargeFields, &Trusted, vec![call; 20], None, &arrival).await;
