@@ -115,4 +115,9 @@ impl ClientConfig {
     pub(crate) fn timeout_of(&self, own: Option<Duration>) -> Duration {
         own.unwrap_or(self.timeout).min(TIMEOUT_MAX)
     }
+
+    /// Returns the timeout of a request that the client makes for itself, in one attempt.
+    pub(crate) fn background_timeout(&self) -> Duration {
+        self.attempt_timeout.min(TIMEOUT_MAX)
+    }
 }

@@ -117,7 +117,7 @@ impl<T: Transport> Shared<T> {
             program: Probe::Health.program(),
             ..pb::GetRequest::default()
         });
-        let timeout = self.config.attempt_timeout.max(SLOW);
+        let timeout = self.config.background_timeout().max(SLOW);
         let asked = async {
             let calls = vec![request.into_call()];
             let replies = self.exchange(node, &member.address, calls, timeout).await;

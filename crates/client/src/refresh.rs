@@ -346,7 +346,7 @@ async fn fetch<T: Transport>(
 ) -> Result<Option<Topology>, AttemptError> {
     let request = pb::TopologyRequest { known };
     let response = transport
-        .topology(address, request, config.attempt_timeout)
+        .topology(address, request, config.background_timeout())
         .await?;
     Ok(response
         .topology

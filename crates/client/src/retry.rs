@@ -160,7 +160,7 @@ impl RetryState {
     /// Returns the timeout of an attempt: longer for more data, but a quarter of the time left is
     /// kept for another attempt.
     fn timeout_of_attempt(&self, left: Duration) -> Duration {
-        let wanted = self.attempt_timeout + self.sending;
+        let wanted = self.attempt_timeout.saturating_add(self.sending);
         let wanted = wanted.min(left * 3 / 4);
         left.min(wanted.max(self.attempt_timeout))
     }
