@@ -1,6 +1,7 @@
 //! Counters, sets and maps through sequences of exports, imports, backups and restores.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,13 +9,16 @@ use dynamokv::api::crdt::{Action, Crdt, Elements, Entry, Expiry, Kind};
 use dynamokv::api::{Request, Store, Trusted};
 use dynamokv::rpc::pb::RestoreMode::{self, Fill, Merge, Overwrite};
 use dynamokv::rpc::pb::{
-    ReadRecordsRequest, Record, RestoreBatchRequest, RestoreBatchResponse, WriteRecordsRequest,
+    ReadRecordsRequest, Record, RecordValue, RestoreBatchRequest, RestoreBatchResponse,
+    WriteRecordsRequest,
 };
+use dynamokv::storage::crdt::{End, LIFETIME_SORT, Lifetime};
 use dynamokv_testkit::by_tier;
 use dynamokv_testkit::seeded_rng::SeededRng;
+use futures_util::FutureExt;
 use tokio::time::sleep;
 
-use super::cluster::{Network, Node, members, order, until};
+use super::cluster::{Network, Node, members, order, set_keyspace, until};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -363,6 +367,45 @@ async fn a_merge_gives_no_old_expiry_to_a_key_that_was_written_without_one() {
 
     target.merge(&source.backup().await).await;
     assert_eq!(target.map().await, (vec![3, 1], None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_that_share_a_key_give_it_the_expiry_of_their_file() {
+    let nodes = members::<3>(3, &Network::with_default_times()).await;
+    let source = Space::of(&nodes[0], "source");
+    source.add("milk", 3).await;
+    source.add("tea", 1).await;
+    let end_ms = source.expire(10 * MINUTE).await;
+
+    let mut elements = source.export().await;
+    elements.retain(|record| record.sort != LIFETIME_SORT);
+    let lifetime = Lifetime::default().ending(End::At(end_ms.unwrap()));
+    for record in &mut elements {
+        record.values.push(RecordValue {
+            content_type: Some(lifetime.content_type().to_string()),
+            ..RecordValue::default()
+        });
+    }
+
+    // The second batch stands still for a while after each number of its steps in turn.
+    for steps in 0..12 {
+        let name = format!("sliding-{steps}");
+        set_keyspace(&nodes, &name, "crdt-ttl-s=86400").await;
+        let target = Space::of(&nodes[0], name);
+
+        let mut second = pin!(target.import(&elements[1..]));
+        let mut has_ended = false;
+        for _ in 0..steps {
+            has_ended = has_ended || (&mut second).now_or_never().is_some();
+            sleep(Duration::from_millis(20)).await;
+        }
+        target.import(&elements[..1]).await;
+        if !has_ended {
+            second.await;
+        }
+
+        assert_eq!(target.map().await, (vec![3, 1], end_ms), "{steps}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

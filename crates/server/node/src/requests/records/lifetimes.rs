@@ -244,7 +244,10 @@ impl Gate {
         let keeps_end = shortens
             && !needs_end
             && record.span.is_none()
-            && !self.is_vacant(record, before).await?;
+            && !self.is_vacant(record, before).await?
+            // The elements may be from another batch of the same file, which has given the key its
+            // end since `present` was read.
+            && !self.has_stated_end(record, &key, stated).await?;
         let stated = stated.filter(|_| !keeps_end);
         let saved = stated.unwrap_or_default();
         let saved_end = saved.lifetime.end;
@@ -296,6 +299,30 @@ impl Gate {
         })
     }
 
+    /// Reads the lifetime at `key` again, and returns whether it ends when `stated` does.
+    async fn has_stated_end(
+        &self,
+        record: &Checked,
+        key: &ObjectKey,
+        stated: Option<Dated>,
+    ) -> Result<bool, Error> {
+        let Some(end_ms) = stated.and_then(|stated| stated.lifetime.expires_ms()) else {
+            return Ok(false);
+        };
+        let state = self.read_state(record, key).await?;
+        Ok(Lifetime::of(&state).expires_ms() == Some(end_ms))
+    }
+
+    /// Reads one key in the keyspace of a record.
+    async fn read_state(&self, record: &Checked, key: &ObjectKey) -> Result<State, Error> {
+        let read = GetRequest {
+            key: key.clone(),
+            options: options(&record.settings, record.settings.read_copies()),
+        };
+        let present = self.read_present(vec![read]).await.pop().transpose()?;
+        Ok(present.map_or_else(State::new, |present| present.state))
+    }
+
     /// Returns the end that `crdt-ttl` gives to a key which is written now.
     fn sliding_end_ms(&self, key: &ObjectKey) -> Option<u64> {
         let ttl = self.core.metadata.crdt_ttl(key.keyspace())?;
@@ -315,12 +342,7 @@ impl Gate {
             return Ok(None);
         }
 
-        let read = GetRequest {
-            key: record.key.clone(),
-            options: options(&record.settings, record.settings.read_copies()),
-        };
-        let present = self.read_present(vec![read]).await.pop().transpose()?;
-        let mut state = present.map_or_else(State::new, |present| present.state);
+        let mut state = self.read_state(record, &record.key).await?;
 
         let Some(saved) = record.state.as_ref().filter(|_| mode.joins()) else {
             let string_ms = self.core.clock.now_ms();
