@@ -19,6 +19,8 @@ use dynamokv_testkit::{
 use futures_util::stream::{self, StreamExt};
 use tonic::Code;
 
+use crate::virtual_time::survival::survival;
+
 const RESERVE_BYTES: u64 = 512 << 10;
 const KEYSPACE: &str = "data";
 /// The number and size of values that fill the reserve several times.
@@ -168,6 +170,20 @@ async fn expiry_empties_a_full_disk() {
     node.ahead = Duration::from_secs(125);
     node.restart().await.unwrap();
     world.recovers().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_forecast_names_full_nodes() {
+    let mut world = World::full(3, "strict").await;
+    world.nodes[2].stop().await;
+
+    eventually("the forecast names them", async || {
+        let node = world.nodes[0].parts();
+        let summary = survival(node, None).await.summary;
+        let now = summary.first().map(|paragraph| paragraph.lines.join("|"));
+        now.is_some_and(|lines| lines.ends_with(" are full") && !lines.contains("commands go on"))
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -28,7 +28,7 @@ mod sites;
 mod sizes;
 mod string_pipelines;
 mod strings;
-mod survival;
+pub(crate) mod survival;
 mod transfers;
 mod turns;
 mod watches;

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use dynamokv::Parts;
 use dynamokv::rpc::pb::control_call::Operation;
 use dynamokv::rpc::pb::control_reply::Outcome;
 use dynamokv::rpc::pb::{ControlCall, PreviewChangeRequest, SurvivalRequest, SurvivalResponse};
@@ -10,7 +11,10 @@ use tokio::time::sleep;
 
 use super::cluster::{Network, Node, members, order, start, until};
 
-async fn survival(node: &Node, after: Option<PreviewChangeRequest>) -> SurvivalResponse {
+pub(crate) async fn survival(
+    node: &Parts,
+    after: Option<PreviewChangeRequest>,
+) -> SurvivalResponse {
     let mut request = SurvivalRequest::default();
     request.after = after;
     let mut call = ControlCall::default();

@@ -57,12 +57,14 @@ pub(super) fn report(core: &DataPath, ring: &dyn Placement) -> pb::SurvivalRespo
     let zones: Vec<ZoneLoss> = survival.zones().filter(|_| has_zones).map(judge).collect();
 
     response.zones = zones.iter().map(|zone| zone_message(zone, shown)).collect();
+    let full = survival.live().filter(|id| core.cluster.is_full(*id));
     let summary = Summary {
         survival: &survival,
         shown,
         omitted: omitted.iter().map(|group| group.keyspaces.len()).sum(),
         partitions: ring.partitions(),
         down: down.iter().map(|id| core.cluster.names([*id])).collect(),
+        full: full.map(|id| core.cluster.names([id])).collect(),
     };
     response.summary = summary.paragraphs(&zones);
     if has_zones {

@@ -20,6 +20,8 @@ pub(super) struct Summary<'a> {
     pub(super) partitions: u32,
     /// The names of the members that are down.
     pub(super) down: Vec<String>,
+    /// The names of the others that refuse writes for lack of disk space or memory.
+    pub(super) full: Vec<String>,
 }
 
 impl Summary<'_> {
@@ -38,17 +40,12 @@ impl Summary<'_> {
 
     /// Tells what fails already. Returns `None` while all members are up.
     fn of_now(&self) -> Option<pb::Paragraph> {
-        let verb = match self.down.len() {
-            0 => return None,
-            1 => "is",
-            _ => "are",
-        };
-        let names = listed(self.down.iter().map(String::as_str), "and");
+        let down = are(&self.down)?;
         let lines = self.affected(
             |group| self.survival.total_now(group.rule),
             self.survival.stops_admin_commands_without(|_| false),
         );
-        Some(self.paragraph(format!("while {names} {verb} down"), lines))
+        Some(self.paragraph(format!("while {down} down"), lines))
     }
 
     /// Tells the worst that the loss of any one of these zones does.
@@ -104,6 +101,10 @@ impl Summary<'_> {
             }
         }
 
+        // The counts take a full node for a replica, but it acknowledges no write.
+        if let Some(full) = are(&self.full) {
+            lines.push(format!("any write can fail while {full} full"));
+        }
         if stops_admin_commands {
             lines.push("admin commands: stop".to_owned());
         }
@@ -124,6 +125,17 @@ impl Summary<'_> {
         paragraph.lines = lines;
         paragraph
     }
+}
+
+/// Returns the names with their verb, such as `n1 and n2 are`; `None` if there are none.
+fn are(names: &[String]) -> Option<String> {
+    let verb = match names.len() {
+        0 => return None,
+        1 => "is",
+        _ => "are",
+    };
+    let names = listed(names.iter().map(String::as_str), "and");
+    Some(format!("{names} {verb}"))
 }
 
 fn worst(losses: impl Iterator<Item = Loss<u32>>) -> Loss<u32> {
