@@ -111,6 +111,9 @@ impl Diagnosis {
             replicas: shares.replicas as usize,
             down: names("down"),
             are_outdated: in_state("down").iter().all(|it| is_outdated(reports, it)),
+            are_being_removed: in_state("down")
+                .iter()
+                .all(|it| it.status() == pb::NodeStatus::Removing),
             silent_zones: silent_zones(reports, &states),
             owners_left: ring
                 .filter(|_| !down.is_empty())

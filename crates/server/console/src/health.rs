@@ -43,6 +43,8 @@ pub(crate) struct Findings<'a> {
     pub(crate) down: Vec<&'a str>,
     /// Whether all of these are down only because the others refuse their release.
     pub(crate) are_outdated: bool,
+    /// Whether all of these are being removed or replaced already.
+    pub(crate) are_being_removed: bool,
     /// The zones of several nodes that are all among these.
     pub(crate) silent_zones: Vec<&'a str>,
     /// The least number of owners that a key has without these.
@@ -91,6 +93,9 @@ impl Findings<'_> {
             (level, sentence, Some(help))
         } else if !self.down.is_empty() {
             let help = match self.down.as_slice() {
+                _ if self.are_being_removed => {
+                    "wait for the removal; `dynamokv ring` shows its progress".to_owned()
+                }
                 [only] => {
                     let remove = command!("dynamokv remove {}", only);
                     format!("start {only} again, or run `{remove}` if it is permanently lost")
@@ -268,6 +273,17 @@ mod tests {
         };
         let expected = "All 2 nodes are up, and each key has 1 replica.";
         assert_eq!(findings.health().sentence, expected);
+    }
+
+    #[test]
+    fn the_help_for_a_node_that_is_being_removed_is_to_wait() {
+        let findings = Findings {
+            down: vec!["a"],
+            are_being_removed: true,
+            ..Findings::default()
+        };
+        let help = findings.health().help.unwrap();
+        assert!(help.starts_with("wait for the removal"), "{help}");
     }
 
     #[test]
