@@ -224,7 +224,7 @@ pub(crate) struct KeysArgs {
     pub(crate) connect: Connect,
     #[command(flatten)]
     pub(crate) keyspace: Keyspace,
-    /// List keys that hold items or a CRDT (counter, set or map), instead of plain values
+    /// List only keys that hold items or a CRDT (counter, set or map)
     #[arg(long)]
     pub(crate) items: bool,
     /// List every key with the types of its data: value, items, counter, set or map

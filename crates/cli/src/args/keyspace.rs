@@ -29,6 +29,8 @@ pub(crate) enum KeyspaceCommand {
     /// Shows the settings and the size of one keyspace
     Show(ShowKeyspaceArgs),
     /// Lists the keyspaces
+    ///
+    /// `not created` marks a keyspace that has data but no settings of its own, such as `default`.
     List(ListKeyspacesArgs),
 }
 

@@ -121,7 +121,7 @@ pub(crate) enum Command {
     Linearizable(linearizable::Command),
     /// Lists the keys of a keyspace
     ///
-    /// By default, lists each key that has a plain value once, in no particular order.
+    /// By default, lists each key once, whatever it holds, in no particular order.
     Keys(KeysArgs),
     /// Lists the items of a key, ordered by sort key
     ///
@@ -137,11 +137,14 @@ pub(crate) enum Command {
     Status(StatusArgs),
     /// Lists the nodes of the cluster, and which of them are down
     ///
-    /// RING shows `member` for a node that stores data, and `next` for a node that is joining.
+    /// STATUS shows whether a node is joining, leaving or being removed, and LIVE whether it
+    /// answers. RING shows `member` for a node that stores data, and `next` for a node that is
+    /// joining.
     Members(MembersArgs),
     /// Shows how partitions are spread over nodes and zones
     ///
-    /// Also shows the membership change in progress, and what that change is waiting for.
+    /// Also shows the membership change in progress, and what that change is waiting for. Nodes
+    /// that show the same fingerprint have the same ring.
     ///
     /// COPIES counts the partitions that a node stores, and FIRST those for which it is the first
     /// replica. SHARE is the node's share of all copies, and FAIR the ideal share for its weight.
