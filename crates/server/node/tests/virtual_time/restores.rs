@@ -18,7 +18,7 @@ use dynamokv_testkit::seeded_rng::SeededRng;
 use futures_util::FutureExt;
 use tokio::time::sleep;
 
-use super::cluster::{Network, Node, members, order, set_keyspace, until};
+use super::cluster::{Network, Node, members, order, until};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -371,12 +371,13 @@ async fn a_merge_gives_no_old_expiry_to_a_key_that_was_written_without_one() {
 
 #[tokio::test(start_paused = true)]
 async fn batches_that_share_a_key_give_it_the_expiry_of_their_file() {
-    let nodes = members::<3>(3, &Network::with_default_times()).await;
+    let nodes = members::<3>(3, &Network::with_majorities()).await;
     let source = Space::of(&nodes[0], "source");
     source.add("milk", 3).await;
     source.add("tea", 1).await;
     let end_ms = source.expire(10 * MINUTE).await;
 
+    // As `import` does, move the expiry from its own record into that of each element.
     let mut elements = source.export().await;
     elements.retain(|record| record.sort != LIFETIME_SORT);
     let lifetime = Lifetime::default().ending(End::At(end_ms.unwrap()));
@@ -387,10 +388,10 @@ async fn batches_that_share_a_key_give_it_the_expiry_of_their_file() {
         });
     }
 
-    // The second batch stands still for a while after each number of its steps in turn.
+    // The first batch overtakes the second one after each of that one's steps in turn.
     for steps in 0..12 {
         let name = format!("sliding-{steps}");
-        set_keyspace(&nodes, &name, "crdt-ttl-s=86400").await;
+        order(&nodes[0], &name, "crdt-ttl-s=86400").await.unwrap();
         let target = Space::of(&nodes[0], name);
 
         let mut second = pin!(target.import(&elements[1..]));
