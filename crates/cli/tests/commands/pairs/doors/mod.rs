@@ -144,10 +144,10 @@ const IDEMPOTENCY_KEY: &str = "once";
 fn content_in(json: &Json) -> String {
     let part = |(name, field): (&String, &Json)| match (name.as_str(), field) {
         ("hex", Json::String(hex)) => content([from_hex(hex)]),
-        ("text" | "name" | "number", Json::String(text)) => text.clone(),
-        // A field that was set to digits has their number too.
+        ("text" | "name", Json::String(text)) => text.clone(),
+        // A field that was set to digits has their number too. Some doors put it in a string.
         ("number", number) => {
-            let digits = Some(number.to_string());
+            let digits = Some(number.to_string().replace('"', ""));
             let value = content_in(&json["value"]);
             digits.filter(|digits| *digits != value).unwrap_or_default()
         }
