@@ -85,7 +85,7 @@ fn fit_threads(runtime: &mut Builder, limit_mib: usize) {
 /// Makes the allocator take memory page by page, and unmap what is freed. By default it maps 1 GiB
 /// at once, which `RLIMIT_DATA` and `RLIMIT_AS` count, and keeps freed memory for a second. It
 /// reads its options before `main`, so the program replaces itself; if that fails, it continues as
-/// it is.
+/// it is. These options need the `MIMALLOC_DEFINES` of `.cargo/config.toml`.
 #[cfg(unix)]
 fn restart_with_frugal_allocator() {
     use std::os::unix::process::CommandExt;
