@@ -32,9 +32,7 @@ ALLOWED = {
 # the files with the text, each as CRATE/PATH. Of a source file, the comment with the copyright counts.
 ROCKSDB = "librocksdb-sys/rocksdb"
 BUNDLED = {
-    "libmimalloc-sys": [
-        ("mimalloc", "MIT", "libmimalloc-sys/c_src/mimalloc/v2/LICENSE")
-    ],
+    "libmimalloc-sys": [("mimalloc", "MIT", "libmimalloc-sys/mimalloc/LICENSE")],
     "librocksdb-sys": [
         ("RocksDB", "Apache-2.0", f"{ROCKSDB}/LICENSE.Apache"),
         ("LevelDB", "BSD-3-Clause", f"{ROCKSDB}/LICENSE.leveldb"),
@@ -53,11 +51,12 @@ BUNDLED = {
 # Crates whose package has no text, and the crate of the same repository that has it.
 TEXT_OF = {
     "librocksdb-sys": "rocksdb",
+    "mimalloc": "libmimalloc-sys",
     "mlua-sys": "mlua",
     "tonic-prost": "tonic",
 }
 
-TEXT_PLACES = ["*", "LICENSES/*", "src/**/*"]
+TEXT_PLACES = ["*", "LICENSES/*", "src/**/*", "mimalloc/*"]
 TEXT_NAME = re.compile(
     r"(^|/)(LICEN[SC]E|COPYING|COPYRIGHT|NOTICE)(?!.*\.rs$)", re.IGNORECASE
 )
