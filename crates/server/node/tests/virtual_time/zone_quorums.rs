@@ -400,3 +400,25 @@ async fn a_timeout_below_the_round_trip_makes_no_far_replica_avoided() {
     }
     assert!(avoided.is_empty(), "{avoided:?}");
 }
+
+/// Two members can acknowledge a `local` write, until they learn that the quorum has changed.
+#[tokio::test(start_paused = true)]
+async fn each_retry_of_a_drop_or_clear_allows_for_earlier_local_writes() {
+    for command in ["clear", "drop"] {
+        let sites = Sites::of::<6>().await;
+        let [operator, ..] = sites.roles("east", LOCAL);
+        for words in ["update write-quorum=3", command, command] {
+            order(operator, LOCAL, words).await.expect(words);
+        }
+
+        let [first, second, _] = sites.roles("west", LOCAL).map(|node| node.id());
+        sites.separate(|node| node == first || node == second);
+        until(async || operator.view().live.len() == 4).await;
+
+        let refused = order(operator, LOCAL, command).await.expect_err(command);
+        assert!(
+            refused.to_string().contains("could still take writes"),
+            "{command}: {refused}"
+        );
+    }
+}

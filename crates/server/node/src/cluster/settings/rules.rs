@@ -13,7 +13,9 @@
 //! restored. They stay in the previous incarnation, hidden from clients, for as long as the entry
 //! has the mark `keeps_late_keys`.
 
-use dynamokv_api::KeyspaceSettings;
+use std::num::NonZeroU32;
+
+use dynamokv_api::{KeyspaceQuorum, KeyspaceSettings};
 use dynamokv_coordinator::quorum::zones::ZoneQuorum;
 use dynamokv_storage::Keyspace;
 
@@ -238,7 +240,8 @@ fn next_keyspace(
     if command.ends_incarnation() {
         // This is a drop or a clear. It is refused if members that are out of reach could still
         // take writes, which they would lose later.
-        Deletion::of(base, keyspace, entry).check_reachable(base, keyspace)?;
+        let deletion = Deletion::of(base, keyspace, entry);
+        deletion.check_reachable(base, keyspace)?;
         let incarnation = entry.rank + 1;
         if command == KeyspaceCommand::Clear {
             return Ok(Some(Next {
@@ -252,7 +255,14 @@ fn next_keyspace(
         let mut dropped = KeyspaceSettings::default();
         dropped.dropped = Some(incarnation);
         dropped.linearizable = saved.is_some_and(|saved| saved.linearizable);
-        dropped.write_quorum = stored.settings.write_quorum;
+        dropped.write_quorum = match deletion {
+            // The mark ends here, so that a new keyspace of this name does not inherit it. The
+            // entry keeps the quorum that the mark has lowered instead.
+            Deletion::Ordinary(copies) if stored.has_local_writes => {
+                NonZeroU32::new(copies as u32).map(KeyspaceQuorum::Copies)
+            }
+            _ => stored.settings.write_quorum,
+        };
         return Ok(Some(Next {
             rank: incarnation,
             value: Some(dropped.to_string()),
