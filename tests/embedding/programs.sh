@@ -68,4 +68,8 @@ if [ $# -gt 1 ]; then
     (cd "$work"/packages/dynamokv-cli-[0-9]* &&
         cargo build --quiet --no-default-features --features s3,scripts --target-dir "$target")
     tests/release/restart.py "$target/debug/dynamokv" log
+
+    # A package lacks .cargo/config.toml, and with it the allocator's options for a low memory limit.
+    (ulimit -d 262144 && ! timeout 20 "$target/debug/dynamokv" serve --single --engine memory) 2>"$work/output"
+    grep MIMALLOC_DEFINES "$work/output"
 fi

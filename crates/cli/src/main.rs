@@ -21,6 +21,10 @@ const SERVERS: [&str; 4] = ["serve", "join", "replace", "gateway"];
 /// The least address space with which a server starts. The code, the stacks and what the allocators
 /// reserve take most of it.
 const ADDRESS_SPACE_MIB_MIN: usize = 512;
+/// The build options without which the allocator leaks under a low memory limit. Cargo takes them
+/// from `.cargo/config.toml`, but only when it builds from a clone.
+#[cfg(unix)]
+const ALLOCATOR_DEFINES: &str = "MI_FREE_USE_PAGEMAP=1 MI_NO_ALIGNED_HINT=1";
 
 fn main() -> ExitCode {
     let mut runtime = Builder::new_multi_thread();
@@ -44,6 +48,13 @@ fn main() -> ExitCode {
         }
         #[cfg(unix)]
         if memory.counts_reserved || memory.limit_mib <= 512 {
+            if !option_env!("MIMALLOC_DEFINES").is_some_and(|set| set.contains(ALLOCATOR_DEFINES)) {
+                eprintln!(
+                    "error: this build cannot keep to a memory limit of 512 MiB or less, RLIMIT_DATA or \
+                     RLIMIT_AS; build it from a clone, or with MIMALLOC_DEFINES='{ALLOCATOR_DEFINES}'"
+                );
+                return ExitCode::FAILURE;
+            }
             restart_with_frugal_allocator();
         }
         if memory.counts_reserved {
@@ -85,7 +96,7 @@ fn fit_threads(runtime: &mut Builder, limit_mib: usize) {
 /// Makes the allocator take memory page by page, and unmap what is freed. By default it maps 1 GiB
 /// at once, which `RLIMIT_DATA` and `RLIMIT_AS` count, and keeps freed memory for a second. It
 /// reads its options before `main`, so the program replaces itself; if that fails, it continues as
-/// it is. These options need the `MIMALLOC_DEFINES` of `.cargo/config.toml`.
+/// it is. These options need `ALLOCATOR_DEFINES`.
 #[cfg(unix)]
 fn restart_with_frugal_allocator() {
     use std::os::unix::process::CommandExt;
