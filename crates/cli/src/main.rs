@@ -24,7 +24,7 @@ const ADDRESS_SPACE_MIB_MIN: usize = 512;
 /// The build options without which the allocator leaks under a low memory limit. Cargo takes them
 /// from `.cargo/config.toml`, but only when it builds from a clone.
 #[cfg(unix)]
-const ALLOCATOR_DEFINES: &str = "MI_FREE_USE_PAGEMAP=1 MI_NO_ALIGNED_HINT=1";
+const ALLOCATOR_DEFINES: [&str; 2] = ["MI_FREE_USE_PAGEMAP=1", "MI_NO_ALIGNED_HINT=1"];
 
 fn main() -> ExitCode {
     let mut runtime = Builder::new_multi_thread();
@@ -48,10 +48,12 @@ fn main() -> ExitCode {
         }
         #[cfg(unix)]
         if memory.counts_reserved || memory.limit_mib <= 512 {
-            if !option_env!("MIMALLOC_DEFINES").is_some_and(|set| set.contains(ALLOCATOR_DEFINES)) {
+            let built_with = option_env!("MIMALLOC_DEFINES").unwrap_or_default();
+            if !ALLOCATOR_DEFINES.iter().all(|it| built_with.contains(it)) {
                 eprintln!(
                     "error: this build cannot keep to a memory limit of 512 MiB or less, RLIMIT_DATA or \
-                     RLIMIT_AS; build it from a clone, or with MIMALLOC_DEFINES='{ALLOCATOR_DEFINES}'"
+                     RLIMIT_AS; build it from a clone, or with MIMALLOC_DEFINES='{}'",
+                    ALLOCATOR_DEFINES.join(" ")
                 );
                 return ExitCode::FAILURE;
             }
