@@ -291,6 +291,37 @@ fn a_leave_that_is_cancelled_on_full_disks_stays_cancelled() {
     check!(scenario, WithdrawalIgnored);
 }
 
+#[test]
+fn a_committed_change_does_not_wait_for_a_full_member_that_returns() {
+    async fn scenario() -> bool {
+        let mut plan = growing(5, &[Fault::OverfullChange]);
+        plan.engine = EngineKind::Log;
+        let cluster = Cluster::start(plan).await;
+        let keys = cluster.put_keys(0, "app").await;
+        cluster
+            .world
+            .host(4, |host| host.disk().fill_into_reserve());
+        cluster.raise_weight(4).await;
+        sleep(A_WHILE).await;
+
+        // The others commit without it, and lose their power before any has saved the next stage.
+        cluster.isolate(&[4]);
+        moment_when(|| (0..4).any(|place| cluster.node(place).view().reads == ReadRing::Next))
+            .await;
+        for place in 0..4 {
+            cluster.world.crash(place, 0);
+        }
+
+        cluster.isolate(&[]);
+        for place in 0..4 {
+            cluster.world.start(place).unwrap();
+        }
+        sleep(A_WHILE).await;
+        cluster.ends_with(5).await && cluster.count_present(&keys).await == keys.len()
+    }
+    check!(scenario, FullReceiverAwaited);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_save_that_has_waited_for_room_brings_no_cancelled_leave_back() {
     // Once there is room, the retry of the save races with the withdrawal.

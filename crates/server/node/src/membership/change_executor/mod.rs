@@ -225,7 +225,7 @@ impl ChangeExecutor {
         choice::follow(&self.base, catalog);
         decision::follow(&self.base, catalog);
         self.judge.hold_requests(&Ledger::of(catalog));
-        self.absences.review(&self.base);
+        self.absences.review(&self.base, catalog);
     }
 
     /// Refuses reads from the old ring, once only absent nodes may still send them.

@@ -186,6 +186,12 @@ pub(super) fn allows_reads(base: &Base, catalog: &Catalog, change: ChangeId) -> 
         || planted::is("commit-not-awaited")
 }
 
+/// Returns whether the open change is committed.
+pub(super) fn is_committed(base: &Base, catalog: &Catalog) -> bool {
+    let forward = |open: Open| open.forward(base, &Ledger::of(catalog));
+    Open::now(base, catalog).and_then(forward) == Some(Forward::Committed)
+}
+
 /// Ends the open change if it was aborted.
 pub(super) fn follow(base: &Base, catalog: &Catalog) {
     let gossip = base.cluster.gossip();
